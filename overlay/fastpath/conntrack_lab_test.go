@@ -34,7 +34,9 @@ func TestLabVerifierAcceptsConntrackCode(t *testing.T) {
 	for _, name := range []string{fromTask, fromGateway, fromBridge, toTask, fromWire, toWire} {
 		// The verifier checks only the code for the underlay's address family.
 		for _, self := range []netip.Addr{netip.MustParseAddr("10.77.8.1"), netip.MustParseAddr("fd00:77::1")} {
-			if _, err := dp.load(programConfig{program: name, vtep: self, mesh: probeMeshConfig}); err != nil {
+			config := programConfig{program: name, vtep: self, mesh: probeMeshConfig,
+				layer3Links: [maxLayer3Links]uint32{1}, tunnel: tunnelConfig{1, 1}}
+			if _, err := dp.load(config); err != nil {
 				t.Errorf("%s at %s: %v", name, self, err)
 				if refused, ok := errors.AsType[*ebpf.VerifierError](err); ok {
 					t.Logf("%-60v", refused) // the last lines of its log

@@ -430,9 +430,9 @@ func testHeals(t *testing.T, noTCX bool) {
 		}
 	}
 	left, err := os.ReadDir(pins)
-	want := 19 + 4 + 1 // maps; two tasks, both ends of the transit veth, the NIC
+	want := 21 + 4 + 1 // maps; two tasks, both ends of the transit veth, the NIC
 	if noTCX {
-		want = 19 + 1
+		want = 21 + 1
 	}
 	if h[0].must(err); len(left) != want {
 		t.Errorf("pins: %v", left)

@@ -58,6 +58,45 @@ const (
 	bpfCtMarkMARK_HAS_ADDR_ID        bpfCtMark = 2147483648
 )
 
+type bpfDecision struct {
+	_         structs.HostLayout
+	Version   uint64
+	ExpiresNs uint64
+	C         struct {
+		_      structs.HostLayout
+		PreNat struct {
+			_          structs.HostLayout
+			Source     bpfAddress
+			Dest       bpfAddress
+			SourcePort uint16
+			DestPort   uint16
+		}
+		PostNat struct {
+			_          structs.HostLayout
+			Source     bpfAddress
+			Dest       bpfAddress
+			SourcePort uint16
+			DestPort   uint16
+		}
+		Proto    uint8
+		HostMode bool
+		Vrid     uint8
+		_        [1]byte
+	}
+	Path struct {
+		_   structs.HostLayout
+		Eth struct {
+			_        structs.HostLayout
+			H_dest   [6]uint8
+			H_source [6]uint8
+			H_proto  uint16
+		}
+		_  [2]byte
+		To bpfFdbEntry
+	}
+	_ [4]byte
+}
+
 type bpfFdbEntry struct {
 	_           structs.HostLayout
 	Vtep        uint32
@@ -226,6 +265,7 @@ type bpfMapSpecs struct {
 	Addresses     *ebpf.MapSpec `ebpf:"addresses"`
 	Carried       *ebpf.MapSpec `ebpf:"carried"`
 	Choices       *ebpf.MapSpec `ebpf:"choices"`
+	Decisions     *ebpf.MapSpec `ebpf:"decisions"`
 	DirectHosts   *ebpf.MapSpec `ebpf:"direct_hosts"`
 	DirectPorts   *ebpf.MapSpec `ebpf:"direct_ports"`
 	Frontends     *ebpf.MapSpec `ebpf:"frontends"`
@@ -240,6 +280,7 @@ type bpfMapSpecs struct {
 	SilentSince   *ebpf.MapSpec `ebpf:"silent_since"`
 	Slots         *ebpf.MapSpec `ebpf:"slots"`
 	Sources       *ebpf.MapSpec `ebpf:"sources"`
+	SynCounts     *ebpf.MapSpec `ebpf:"syn_counts"`
 	Vteps6        *ebpf.MapSpec `ebpf:"vteps6"`
 	Ways          *ebpf.MapSpec `ebpf:"ways"`
 }
@@ -303,6 +344,7 @@ type bpfMaps struct {
 	Addresses     *ebpf.Map `ebpf:"addresses"`
 	Carried       *ebpf.Map `ebpf:"carried"`
 	Choices       *ebpf.Map `ebpf:"choices"`
+	Decisions     *ebpf.Map `ebpf:"decisions"`
 	DirectHosts   *ebpf.Map `ebpf:"direct_hosts"`
 	DirectPorts   *ebpf.Map `ebpf:"direct_ports"`
 	Frontends     *ebpf.Map `ebpf:"frontends"`
@@ -317,6 +359,7 @@ type bpfMaps struct {
 	SilentSince   *ebpf.Map `ebpf:"silent_since"`
 	Slots         *ebpf.Map `ebpf:"slots"`
 	Sources       *ebpf.Map `ebpf:"sources"`
+	SynCounts     *ebpf.Map `ebpf:"syn_counts"`
 	Vteps6        *ebpf.Map `ebpf:"vteps6"`
 	Ways          *ebpf.Map `ebpf:"ways"`
 }
@@ -326,6 +369,7 @@ func (m *bpfMaps) Close() error {
 		m.Addresses,
 		m.Carried,
 		m.Choices,
+		m.Decisions,
 		m.DirectHosts,
 		m.DirectPorts,
 		m.Frontends,
@@ -340,6 +384,7 @@ func (m *bpfMaps) Close() error {
 		m.SilentSince,
 		m.Slots,
 		m.Sources,
+		m.SynCounts,
 		m.Vteps6,
 		m.Ways,
 	)

@@ -13,8 +13,8 @@
 //	6. For a local task, from_client redirects the frame to the transit veth, where to_task delivers it. For a
 //	   remote task, it encapsulates and transmits the frame. from_wire and to_task deliver it on that node.
 //
-// Later packets find the conntrack entry in step 2 and continue at step 5. The task sends its replies to the MAC
-// address of the entry node's load balancer, where forward_reply reverses the translation.
+// Later packets find a cached decision (decisions.h) or the conntrack entry in step 2, and continue at step 5. The task
+// sends its replies to the MAC address of the entry node's load balancer, where forward_reply reverses the translation.
 
 static __always_inline void count_packet(const struct connection *c, enum ct_dir dir, __u32 bytes)
 {
@@ -85,12 +85,6 @@ static __always_inline bool may_set_up(__u8 proto, const struct flow *f, __u8 po
 	       !trie_contains(&kernel_opens, &f->source);
 }
 
-// backend_path describes how frames reach a backend.
-struct backend_path {
-	struct ethhdr eth;
-	struct fdb_entry to;
-};
-
 // locate_backend returns false if the maps contain no path to the backend of a connection.
 static __always_inline bool locate_backend(struct backend_path *path, const struct connection *c, bool ipv6)
 {
@@ -157,6 +151,13 @@ static __always_inline bool new_connection(struct __sk_buff *skb, const struct p
 static __always_inline bool find_connection(struct __sk_buff *skb, const struct packet *p, __u8 port_flags,
 					    struct connection *c, struct backend_path *path, bool ipv6)
 {
+	bool cached = false;
+	struct decision *d = find_decision(p, DIR_ORIGINAL, c->host_mode, &cached);
+	if (d && cached) {
+		*c = d->c;
+		*path = d->path;
+		return true;
+	}
 	struct flow lb_flow;
 	c->pre_nat = p->flow;
 	get_lb_flow(&lb_flow, c, ipv6);
@@ -173,6 +174,10 @@ static __always_inline bool find_connection(struct __sk_buff *skb, const struct 
 		     may_set_up(p->proto, &p->flow, port_flags, ipv6)))
 			verdict = ct_update(skb, ct, c, DIR_ORIGINAL, p->tcp_flags,
 					    locate_backend(path, c, ipv6), ipv6);
+		if (d && verdict == CT_FAST_PATH && ct_is_settled(ct, p->proto)) {
+			d->path = *path;
+			store_decision(d, c);
+		}
 		bpf_ct_release(ct);
 		if (verdict != CT_REOPEN)
 			return verdict == CT_FAST_PATH;
@@ -207,6 +212,48 @@ static __always_inline int dnat_request(struct __sk_buff *skb, struct backend_pa
 	return TC_ACT_OK;
 }
 
+static __always_inline bool can_reply(struct __sk_buff *skb, __u32 l3_off, const struct next_hop *hop, bool ipv6)
+{
+	return hop && is_client_link(hop->ifindex) && fits_mtu(skb, l3_off, hop->mtu, ipv6);
+}
+
+// find_client fills in the connection of a task's packet, and returns the next hop to its client. It returns NULL if
+// the packet needs the slow path.
+static __always_inline struct next_hop *find_client(struct __sk_buff *skb, __u32 l3_off, const struct packet *p,
+						    struct connection *c, bool ipv6)
+{
+	struct next_hop *hop;
+	bool dir_matches, cached = false;
+	struct decision *d = find_decision(p, DIR_REPLY, c->host_mode, &cached);
+	if (d && cached) {
+		hop = hop_entry(&d->c.pre_nat.dest, &d->c.pre_nat.source, p->proto, backend_mtu(c), &cached);
+		if (cached && can_reply(skb, l3_off, hop, ipv6)) {
+			*c = d->c;
+			return hop;
+		}
+		d->expires_ns = 0;
+	}
+	reverse_flow(&c->post_nat, &p->flow);
+	struct nf_conn *ct =
+		ct_lookup(skb, backend_entry_netns(c), p->proto, &c->post_nat, DIR_REPLY, &dir_matches, ipv6);
+	if (!ct)
+		return NULL;
+	hop = NULL;
+	enum ct_verdict verdict = CT_SLOW_PATH;
+	if (dir_matches && ct_read_connection(skb, ct, c, ipv6)) {
+		if (lookup_port(p->proto, &c->pre_nat, ipv6)) {
+			hop = route_to_client(skb, c, ipv6);
+			verdict = ct_update(skb, ct, c, DIR_REPLY, p->tcp_flags, can_reply(skb, l3_off, hop, ipv6), ipv6);
+		}
+	} else if (dir_matches && !c->host_mode && !(ct->status & IPS_SEEN_REPLY)) {
+		record_affinity(c, ipv6);
+	}
+	if (d && verdict == CT_FAST_PATH && ct_is_settled(ct, p->proto))
+		store_decision(d, c);
+	bpf_ct_release(ct);
+	return verdict == CT_FAST_PATH ? hop : NULL;
+}
+
 // forward_reply reverses the DNAT of a task's packet and sends it to the client. The packet is still encapsulated if
 // l3_off exceeds ETH_HLEN.
 static __always_inline int forward_reply(struct __sk_buff *skb, __u32 l3_off, bool host_mode, bool ipv6)
@@ -216,26 +263,9 @@ static __always_inline int forward_reply(struct __sk_buff *skb, __u32 l3_off, bo
 		return TC_ACT_UNSPEC;
 	p.hops -= host_mode;
 	struct connection c = {.proto = p.proto, .host_mode = host_mode};
-	reverse_flow(&c.post_nat, &p.flow);
-	bool dir_matches;
-	struct nf_conn *ct =
-		ct_lookup(skb, backend_entry_netns(&c), p.proto, &c.post_nat, DIR_REPLY, &dir_matches, ipv6);
-	if (!ct)
-		return TC_ACT_UNSPEC;
-	struct next_hop *hop = NULL;
-	enum ct_verdict verdict = CT_SLOW_PATH;
-	if (dir_matches && ct_read_connection(skb, ct, &c, ipv6)) {
-		if (lookup_port(p.proto, &c.pre_nat, ipv6)) {
-			hop = route_to_client(skb, &c, ipv6);
-			bool can_forward =
-				hop && is_client_link(hop->ifindex) && fits_mtu(skb, l3_off, hop->mtu, ipv6);
-			verdict = ct_update(skb, ct, &c, DIR_REPLY, p.tcp_flags, can_forward, ipv6);
-		}
-	} else if (dir_matches && !host_mode && !(ct->status & IPS_SEEN_REPLY)) {
-		record_affinity(&c, ipv6);
-	}
-	bpf_ct_release(ct);
-	if (verdict != CT_FAST_PATH || !hop || (l3_off > ETH_HLEN && !vxlan_decap(skb, true, ipv6)))
+	keep_in_memory(&c);
+	struct next_hop *hop = find_client(skb, l3_off, &p, &c, ipv6);
+	if (!hop || (l3_off > ETH_HLEN && !vxlan_decap(skb, true, ipv6)))
 		return TC_ACT_UNSPEC;
 	struct flow reply;
 	reverse_flow(&reply, &c.pre_nat);
@@ -268,7 +298,7 @@ static __noinline int send_to_remote_backend(struct __sk_buff *skb, const struct
 	__u8 own[ETH_ALEN];
 	copy_mesh_mac(own);
 	struct fdb_entry *balancer = fdb_lookup(cfg_mesh_vni, own);
-	if (!balancer || bpf_skb_store_bytes(skb, 0, &path->eth, sizeof(path->eth), 0))
+	if (!balancer || !set_ethernet_header(skb, &path->eth))
 		return TC_ACT_SHOT;
 	return bpf_redirect_peer(balancer->host_ifindex, 0);
 }
@@ -284,7 +314,7 @@ static __always_inline int from_client(struct __sk_buff *skb, bool ipv6)
 		return action;
 	if (path.to.vtep)
 		return send_to_remote_backend(skb, &path);
-	if (bpf_skb_store_bytes(skb, 0, &path.eth, sizeof(path.eth), 0))
+	if (!set_ethernet_header(skb, &path.eth))
 		return TC_ACT_SHOT;
 	return bpf_redirect_peer(path.to.host_ifindex, 0);
 }

@@ -41,18 +41,25 @@ static __always_inline long fib_lookup(struct __sk_buff *skb, const struct next_
 	return bpf_fib_lookup(skb, fib, sizeof(*fib), 0);
 }
 
+// hop_entry returns the cache entry for a route. valid is set if it contains a current result for that route.
+static __always_inline struct next_hop *hop_entry(const struct address *source, const struct address *dest, __u8 proto,
+						  __u16 size, bool *valid)
+{
+	__u32 index = (addr_hash(dest) >> (32 - HOP_CACHE_BITS) ^ proto ^ size) % (1 << HOP_CACHE_BITS);
+	struct next_hop *hop = bpf_map_lookup_elem(&hops, &index);
+	*valid = hop && bpf_ktime_get_coarse_ns() < hop->expires_ns && hop->proto == proto && hop->size == size &&
+		 same_address(&hop->dest, dest) && same_address(&hop->source, source);
+	return hop;
+}
+
 // lookup_next_hop returns the next hop for packets of at most size bytes, or NULL if there is no route. The result is
 // valid until the next call.
 static __always_inline struct next_hop *lookup_next_hop(struct __sk_buff *skb, const struct address *source,
 							const struct address *dest, __u8 proto, __u16 size, bool ipv6)
 {
-	__u32 index = (addr_hash(dest) >> (32 - HOP_CACHE_BITS) ^ proto ^ size) % (1 << HOP_CACHE_BITS);
-	struct next_hop *hop = bpf_map_lookup_elem(&hops, &index);
-	if (!hop)
-		return NULL;
-	__u64 now = bpf_ktime_get_coarse_ns();
-	if (now < hop->expires_ns && hop->proto == proto && hop->size == size && same_address(&hop->dest, dest) &&
-	    same_address(&hop->source, source))
+	bool valid;
+	struct next_hop *hop = hop_entry(source, dest, proto, size, &valid);
+	if (!hop || valid)
 		return hop;
 	hop->source = *source;
 	hop->dest = *dest;
@@ -74,7 +81,7 @@ static __always_inline struct next_hop *lookup_next_hop(struct __sk_buff *skb, c
 	__builtin_memcpy(hop->macs, fib.dmac, ETH_ALEN);
 	__builtin_memcpy(hop->macs + ETH_ALEN, fib.smac, ETH_ALEN);
 	if (result == BPF_FIB_LKUP_RET_SUCCESS || is_layer3_link(hop->ifindex))
-		hop->expires_ns = now + NSEC_PER_SEC;
+		hop->expires_ns = bpf_ktime_get_coarse_ns() + NSEC_PER_SEC;
 	return hop;
 }
 
@@ -129,8 +136,7 @@ static __always_inline int send_to_node6(struct __sk_buff *skb, __u32 ifindex)
 	if (skb->len - ETH_HLEN <= hop->mtu)
 		return send_to_next_hop(skb, hop, true);
 	struct ethhdr inner = h->tunnel.inner;
-	if (!vxlan_decap(skb, false, inner.h_proto == ether_type(true)) ||
-	    bpf_skb_store_bytes(skb, 0, &inner, sizeof(inner), 0))
+	if (!vxlan_decap(skb, false, inner.h_proto == ether_type(true)) || !set_ethernet_header(skb, &inner))
 		return TC_ACT_SHOT;
 	return TC_ACT_UNSPEC;
 }

@@ -10,6 +10,9 @@ static __always_inline void *pull_headers(struct __sk_buff *skb, __u32 length)
 	return data + length > (void *)(long)skb->data_end ? NULL : data;
 }
 
+// keep_in_memory stops clang from splitting a structure into variables, which would each need eight bytes of stack.
+static __always_inline void keep_in_memory(void *p) { asm volatile("" : : "r"(p) : "memory"); }
+
 static __always_inline bool same_mac(const void *a, const void *b)
 {
 	const __u16 *x = a, *y = b;
@@ -81,6 +84,18 @@ static __always_inline void reverse_flow(struct flow *to, const struct flow *f)
 	to->dest = f->source;
 	to->source_port = f->dest_port;
 	to->dest_port = f->source_port;
+}
+
+static __always_inline bool same_flow(const struct flow *a, const struct flow *b)
+{
+	return a->source_port == b->source_port && a->dest_port == b->dest_port &&
+	       same_address(&a->source, &b->source) && same_address(&a->dest, &b->dest);
+}
+
+static __always_inline bool is_reverse(const struct flow *a, const struct flow *b)
+{
+	return a->source_port == b->dest_port && a->dest_port == b->source_port && same_address(&a->source, &b->dest) &&
+	       same_address(&a->dest, &b->source);
 }
 
 enum { FIN = 1, SYN = 2, RST = 4, ACK = 16 }; // TCP flags

@@ -54,6 +54,7 @@ char _license[] SEC("license") = "GPL";
 #include "nexthop.h"   // cached FIB lookups, and transmission
 #include "silence.h"   // early detection of failed nodes
 #include "conntrack.h" // lookup, creation and refresh of conntrack entries
+#include "decisions.h" // a cache in front of conntrack
 #include "balance.h"   // backend selection
 #include "mesh.h"      // published ports: client to task, and task to client
 #include "direct.h"    // direct return
@@ -280,7 +281,7 @@ static __always_inline int from_node(struct __sk_buff *skb, bool outer_ipv6)
 	}
 	if (!vxlan_decap(skb, for_balancer || (skb->gso_size && may_be_udp(skb, l3_off, ipv6)), ipv6))
 		return TC_ACT_UNSPEC;
-	return bpf_skb_store_bytes(skb, 0, &inner, sizeof(inner), 0) ? TC_ACT_SHOT : bpf_redirect_peer(transit, 0);
+	return set_ethernet_header(skb, &inner) ? bpf_redirect_peer(transit, 0) : TC_ACT_SHOT;
 }
 
 // may_forward reports whether a packet without an Ethernet header is for the VXLAN port or for a published port.

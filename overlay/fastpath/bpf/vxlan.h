@@ -181,6 +181,16 @@ static __always_inline bool vxlan_encap(struct __sk_buff *skb, const struct ethh
 	return cfg_underlay6 ? vxlan_encap6(skb, inner, to->vtep, vni) : vxlan_encap4(skb, inner, to, vni);
 }
 
+// set_ethernet_header replaces the Ethernet header of a frame whose headers are already readable.
+static __always_inline bool set_ethernet_header(struct __sk_buff *skb, const struct ethhdr *to)
+{
+	struct ethhdr *eth = (void *)(long)skb->data;
+	if ((void *)(eth + 1) > (void *)(long)skb->data_end)
+		return false;
+	*eth = *to;
+	return true;
+}
+
 // vxlan_decap removes the encapsulation and leaves the outer Ethernet header. ipv6 is the family of the inner packet.
 //
 // A GSO packet keeps its tunnel GSO type unless clear_gso_tunnel is set. With that type, UDP datagrams are lost when

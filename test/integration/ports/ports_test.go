@@ -46,6 +46,7 @@ func TestLabConnections(t *testing.T) {
 	n.run("one task for another", replaced)
 	n.each("small MTU", smallMTU)
 	n.each("unanswered SYN", unansweredSYN)
+	n.each("reused port", reusedPort)
 	n.run("checksums", func(n node) { // without offloads each receiver verifies them
 		n.sh("", "ethtool -K up0 tx off")
 		n.sh(n.lan, "ethtool -K br0 tx off")

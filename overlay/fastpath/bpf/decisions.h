@@ -1,0 +1,83 @@
+// A cache of forwarding decisions for the open connections to published ports. A conntrack lookup is the most expensive
+// step after encapsulation, so a busy connection repeats it only every DECISION_NS in each direction.
+//
+// Conntrack remains the only connection table. Each CPU has its own cache, and a decision is invalid after any of these
+// events:
+//
+//	- shoald writes the lease. It does that after each change of the maps or the load balancers.
+//	- A SYN arrives, because a client may reuse its port for a connection to another backend.
+//	- DECISION_NS has passed. The next packet refreshes the conntrack timeouts, and notices changes by other processes.
+
+#define DECISION_NS (100 * NSEC_PER_SEC / 1000)
+#define DECISION_BITS 9
+
+// backend_path describes how frames reach a backend.
+struct backend_path {
+	struct ethhdr eth;
+	struct fdb_entry to;
+};
+
+struct decision {
+	__u64 version; // see find_decision
+	__u64 expires_ns;
+	struct connection c;
+	struct backend_path path; // only for DIR_ORIGINAL
+};
+
+// The lowest bit of the index is the direction.
+struct {
+	__uint(type, BPF_MAP_TYPE_PERCPU_ARRAY);
+	__uint(max_entries, 1 << DECISION_BITS);
+	__type(key, __u32);
+	__type(value, struct decision);
+} decisions SEC(".maps");
+
+// syn_counts contains the number of SYNs for each index of decisions. All CPUs share it.
+struct {
+	__uint(type, BPF_MAP_TYPE_ARRAY);
+	__uint(max_entries, 1 << DECISION_BITS);
+	__type(key, __u32);
+	__type(value, __u64);
+} syn_counts SEC(".maps");
+
+// find_decision returns the cache entry for a packet, or NULL if the packet can neither use nor store a decision. valid
+// is set if the entry applies to the packet. Otherwise find_decision prepares the entry for store_decision.
+static __always_inline struct decision *find_decision(const struct packet *p, enum ct_dir dir, bool host_mode,
+						      bool *valid)
+{
+	const struct flow *f = &p->flow;
+	__u32 zero = 0, hash = f->source.ip[3] + f->dest.ip[3] + bpf_ntohs(f->source_port) + bpf_ntohs(f->dest_port);
+	__u32 index = (hash * 0x9e3779b1 >> (32 - DECISION_BITS) & ~1) | dir;
+	struct decision *d = bpf_map_lookup_elem(&decisions, &index);
+	__u64 *syns = bpf_map_lookup_elem(&syn_counts, &index), *lease_ns = bpf_map_lookup_elem(&lease, &zero);
+	if (!d || !syns || !lease_ns)
+		return NULL;
+	if (p->tcp_flags & SYN)
+		__sync_fetch_and_add(syns, 1);
+	if (p->tcp_flags & (SYN | FIN | RST) || !*lease_ns)
+		return NULL;
+	// Both terms only grow. They are read before the conntrack entry, so a concurrent change invalidates the decision.
+	__u64 version = *lease_ns + *syns;
+	const struct flow *nat = &d->c.post_nat;
+	*valid = d->version == version && bpf_ktime_get_coarse_ns() < d->expires_ns && d->c.proto == p->proto &&
+		 d->c.host_mode == host_mode && (dir == DIR_ORIGINAL ? same_flow(f, &d->c.pre_nat) : is_reverse(f, nat));
+	if (!*valid) {
+		d->version = version;
+		d->expires_ns = 0;
+	}
+	return d;
+}
+
+// ct_is_settled reports whether ordinary packets of a connection change its conntrack entries only when their timeouts
+// need a refresh.
+static __always_inline bool ct_is_settled(struct nf_conn *ct, __u8 proto)
+{
+	return (ct->mark & (MARK_FAST_PATH_BOTH | MARK_CLOSED_BOTH)) == MARK_FAST_PATH_BOTH &&
+	       ct->status & (proto == IPPROTO_TCP ? IPS_ASSURED : IPS_SEEN_REPLY);
+}
+
+static __always_inline void store_decision(struct decision *d, const struct connection *c)
+{
+	d->c = *c;
+	d->expires_ns = bpf_ktime_get_coarse_ns() + DECISION_NS;
+}
