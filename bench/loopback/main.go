@@ -11,13 +11,13 @@ import (
 	"log"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/link"
 	"golang.org/x/sys/unix"
 
+	"shoal/bench/stats"
 	"shoal/overlay/netns"
 )
 
@@ -40,28 +40,22 @@ func main() {
 	}
 }
 
-// compare prints the speed of each namespace as a ratio to the first namespace.
+// compare prints the speed of each namespace as a ratio to the first namespace, with its 95% confidence interval.
 func compare(namespaces []string) error {
-	micros := make([][rounds]float64, len(namespaces))
-	for round := range rounds {
-		for turn := range namespaces {
-			i := (round + turn) % len(namespaces)
-			used, err := measure(namespaces[i], connectionsPerRound)
-			if err != nil {
-				return fmt.Errorf("connect in %s: %w", namespaces[i], err)
-			}
-			micros[i][round] = used.Seconds() * 1e6 / connectionsPerRound
+	rates, ratios, err := stats.Paired(rounds, len(namespaces), func(i int) (float64, error) {
+		used, err := measure(namespaces[i], connectionsPerRound)
+		if err != nil {
+			return 0, fmt.Errorf("connect in %s: %w", namespaces[i], err)
 		}
+		return connectionsPerRound / used.Seconds(), nil
+	})
+	if err != nil {
+		return err
 	}
-	for i, times := range micros {
-		var ratios [rounds]float64
-		for round := range rounds {
-			ratios[round] = micros[0][round] / times[round]
-		}
-		slices.Sort(ratios[:])
-		slices.Sort(times[:])
-		fmt.Printf("%.2f µs per connection, speed %.3f (quartiles %.3f to %.3f): %s\n", times[rounds/2],
-			ratios[rounds/2], ratios[rounds/4], ratios[3*rounds/4], namespaces[i])
+	for i, namespace := range namespaces {
+		rate, _, _ := stats.Interval(rates[i])
+		speed, low, high := stats.Interval(ratios[i])
+		fmt.Printf("%.2f µs per connection, speed %.3f (%.3f–%.3f): %s\n", 1e6/rate, speed, low, high, namespace)
 	}
 	return nil
 }
