@@ -43,10 +43,11 @@ func redirectTable(redirects []Redirect) netfilter.Table {
 		Priority: nftables.ChainPriorityFilter}
 	for _, r := range redirects {
 		rule := func(comment string, addr expr.Any, offset uint32, before, after uint16) netfilter.Rule {
+			// Every loopback packet runs the first comparison. The address comes first, because the kernel loads it
+			// inline but calls a function to load the EtherType.
 			return netfilter.Rule{Comment: fmt.Sprintf("%s %s/%s", comment, r.From, r.Protocol), Exprs: netfilter.Join(
-				frameIs(unix.ETH_P_IP),
 				[]expr.Any{addr, &expr.Cmp{Register: netfilter.Reg1, Data: r.From.Addr().AsSlice()}},
-				netfilter.Proto(r.Protocol.Number()), replacePort(offset, before, after))}
+				frameIs(unix.ETH_P_IP), netfilter.Proto(r.Protocol.Number()), replacePort(offset, before, after))}
 		}
 		chain.Rules = append(chain.Rules, rule("to", f.LoadDest(netfilter.Reg1), destPort, r.From.Port(), r.To.Port()),
 			rule("from", f.LoadSource(netfilter.Reg1), sourcePort, r.To.Port(), r.From.Port()))

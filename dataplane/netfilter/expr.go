@@ -60,11 +60,12 @@ func (f Family) Is() []expr.Any {
 	}
 }
 
-// IsPing matches echo requests of the family. Most packets fail the first comparison.
+// IsPing matches echo requests of the family. The ICMP type comes before the protocol, because most packets fail the
+// first comparison, and the kernel loads a short header field inline but calls a function to load the protocol.
 func (f Family) IsPing() []expr.Any {
-	return Join(Proto(f.ICMP), f.Is(), []expr.Any{
+	return Join([]expr.Any{
 		&expr.Payload{DestRegister: Reg1, Base: expr.PayloadBaseTransportHeader, Offset: 0, Len: 1},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: Reg1, Data: []byte{f.EchoRequest}}})
+		&expr.Cmp{Op: expr.CmpOpEq, Register: Reg1, Data: []byte{f.EchoRequest}}}, Proto(f.ICMP), f.Is())
 }
 
 // LoadDest loads the destination address.
