@@ -71,13 +71,19 @@ func (r *Runtime) importArchive(ctx context.Context, archive io.ReaderAt, size i
 			r.log.Debug("failed to unpack layers directly from an archive, will use the stored layers", "error", err)
 		}
 	})
+	remaining := io.NewSectionReader(archive, 0, size)
+	if index, err := r.storeBlobs(ctx, remaining); err != nil {
+		r.log.Debug("failed to store the blobs of an archive directly, will import the whole archive", "error", err)
+	} else {
+		remaining = io.NewSectionReader(index, 0, index.Size())
+	}
 	// containerd creates a name after it has failed to update it. That fails if a concurrent load or pull has created
 	// the name in between. The next attempt updates the name.
 	const attempts = 5
 	var imported []images.Image
 	var err error
 	for range attempts {
-		imported, err = r.client.Import(ctx, io.NewSectionReader(archive, 0, size),
+		imported, err = r.client.Import(ctx, io.NewSectionReader(remaining, 0, remaining.Size()),
 			// An index may list platforms that the archive omits. unpackImage checks the platform that is used.
 			ctrd.WithAllPlatforms(true), ctrd.WithSkipMissing(),
 			ctrd.WithImageRefTranslator(archiveName),

@@ -82,10 +82,7 @@ func (r *Runtime) unpackArchive(ctx context.Context, archive *io.SectionReader) 
 	if err != nil {
 		return err
 	}
-	var manifests []struct {
-		Config string
-		Layers []string
-	}
+	var manifests []archiveImage
 	if err := files.decode("manifest.json", &manifests); err != nil {
 		return err
 	}
@@ -100,6 +97,13 @@ func (r *Runtime) unpackArchive(ctx context.Context, archive *io.SectionReader) 
 		}
 	}
 	return nil
+}
+
+// archiveImage is an entry of manifest.json. Config and Layers are paths in the archive.
+type archiveImage struct {
+	Config   string
+	RepoTags []string
+	Layers   []string
 }
 
 // archiveFiles contains the files of a tar archive by path.

@@ -8,10 +8,13 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
 	"testing"
 
 	"github.com/containerd/containerd/v2/core/content"
 	"github.com/containerd/containerd/v2/core/images"
+	imagearchive "github.com/containerd/containerd/v2/core/images/archive"
+	"github.com/containerd/containerd/v2/pkg/labels"
 	"github.com/containerd/containerd/v2/pkg/namespaces"
 	"github.com/containerd/errdefs"
 	"github.com/containerd/platforms"
@@ -59,6 +62,67 @@ func TestUnpackArchive(t *testing.T) {
 	} {
 		if ok, err := unpack(c.manifest, c.files, "base", name); ok || err == nil {
 			t.Errorf("%s: unpacked is %t, and the error is %v", name, ok, err)
+		}
+	}
+}
+
+// TestStoreBlobs calls storeBlobs directly, because Load hides its failures by importing the whole archive.
+func TestStoreBlobs(t *testing.T) {
+	b, h := newBench(t), newHub(t)
+	ctx, release, err := b.r.withLease(b.r.scope(b.ctx()))
+	b.must(err)
+	defer release()
+	layer := func(text string) []byte { return h.tar(map[string][]byte{"etc/layer": []byte(text)}) }
+	// dockerArchive returns an archive whose image consists of the layer "base" and a top layer.
+	dockerArchive := func(top string, content []byte) []byte {
+		var config ocispec.Image
+		config.RootFS.DiffIDs = []digest.Digest{digest.FromBytes(layer("base")), digest.FromBytes(layer(top))}
+		return h.tar(map[string][]byte{"config": h.blobs[h.putJSON("", config).Digest], "a": layer("base"),
+			"b": content, "manifest.json": []byte(`[{"Config": "config", "Layers": ["a", "b"]},
+				{"Config": "config", "Layers": ["a", "b"], "RepoTags": ["one", "example.org/two:2"]}]`)})
+	}
+	store := func(raw []byte) (*bytes.Reader, error) {
+		return b.r.storeBlobs(ctx, io.NewSectionReader(bytes.NewReader(raw), 0, int64(len(raw))))
+	}
+	// imported returns the names and digests of the images in an archive, whose blobs must all be stored.
+	imported := func(archive io.Reader) (out []string) {
+		blobs := b.r.client.ContentStore()
+		index, err := imagearchive.ImportIndex(ctx, blobs, archive)
+		b.must(err)
+		manifests, err := images.Children(ctx, blobs, index)
+		b.must(err)
+		for _, m := range manifests {
+			complete, _, _, missing, err := images.Check(ctx, blobs, m, platforms.All)
+			if err != nil || !complete || len(missing) > 0 {
+				t.Errorf("manifest %s lacks the blobs %v: %v", m.Digest, missing, err)
+			}
+			out = append(out, m.Annotations[images.AnnotationImageName]+"@"+m.Digest.String())
+		}
+		return out
+	}
+	var compressed bytes.Buffer
+	zip := gzip.NewWriter(&compressed)
+	_, err = zip.Write(layer("pulled"))
+	b.must(errors.Join(err, zip.Close()))
+	b.must(content.WriteBlob(ctx, b.r.client.ContentStore(), "pulled", bytes.NewReader(compressed.Bytes()),
+		ocispec.Descriptor{Size: int64(compressed.Len())},
+		content.WithLabels(map[string]string{labels.LabelUncompressed: digest.FromBytes(layer("pulled")).String()})))
+	oci, err := io.ReadAll(h.layout(h.ref("1"), h.image(formats["oci-gzip"], platforms.DefaultString(), "oci")))
+	b.must(err)
+	for name, raw := range map[string][]byte{
+		"OCI layout":   oci,
+		"new layer":    dockerArchive("top", layer("top")),
+		"pulled layer": dockerArchive("pulled", layer("pulled")),
+	} {
+		index, err := store(raw)
+		b.must(err)
+		if got, want := imported(index), imported(bytes.NewReader(raw)); !slices.Equal(got, want) {
+			t.Errorf("%s: the images are %v, but containerd imports %v", name, got, want)
+		}
+	}
+	for name, content := range map[string][]byte{"damaged": layer("other"), "compressed": compressed.Bytes()} {
+		if _, err := store(dockerArchive(name, content)); err == nil {
+			t.Errorf("a %s layer was stored under the digest of other content", name)
 		}
 	}
 }
