@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cilium/ebpf"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
@@ -25,12 +26,19 @@ import (
 // plainBalancer is the driver that balances without eBPF.
 const plainBalancer = "nft"
 
-// checkEmptyMaps returns an error unless the eBPF maps of a node without tasks take at most 8 MiB.
+// checkEmptyMaps returns an error if the eBPF maps of a node without tasks take more than 8 MiB on two CPUs. The limit
+// grows with the machine, because the kernel allocates the values of per-CPU maps for every possible CPU.
 func checkEmptyMaps(l *lab.Lab, h lab.Host) error {
+	const perCPU = 256 << 10
+	cpus, err := ebpf.PossibleCPU()
+	if err != nil {
+		return err
+	}
+	limit := 8<<20 + int64(cpus-2)*perCPU
 	pid, _ := l.DaemonPid(h) // a daemon that is down has no maps
 	size, err := lab.BPFMapBytes(pid)
-	if err == nil && (size == 0 || size > 8<<20) {
-		return fmt.Errorf("the maps take %d bytes, want between 1 byte and 8 MiB", size)
+	if err == nil && (size == 0 || size > limit) {
+		return fmt.Errorf("the maps take %d bytes, want between 1 and %d bytes on %d CPUs", size, limit, cpus)
 	}
 	return err
 }
