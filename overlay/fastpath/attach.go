@@ -23,7 +23,6 @@ type programConfig struct {
 	vtep           netip.Addr
 	vxlanPort      uint16
 	isIngress      bool
-	tunnel         tunnelConfig
 	// These are set only for programs in the host's namespace.
 	layer3Links [maxLayer3Links]uint32
 	mesh        meshConfig
@@ -73,7 +72,6 @@ func (dp *Datapath) load(config programConfig) (*ebpf.Program, error) {
 	err := errors.Join(v["cfg_vni"].Set(config.vni), v["cfg_transit_ifindex"].Set(config.transitIfindex),
 		v["cfg_bridge_ifindex"].Set(config.bridgeIfindex), setVTEP(spec, config.vtep),
 		v["cfg_vxlan_port"].Set(config.vxlanPort), v["cfg_layer3_ifindexes"].Set(config.layer3Links),
-		v["cfg_tunnel_ifindex"].Set(config.tunnel.ifindex), v["cfg_tunnel_vtep4"].Set(config.tunnel.vtep),
 		v["cfg_is_ingress"].Set(config.isIngress), config.mesh.set(spec),
 		v["cfg_can_decap_ipv6"].Set(dp.tcx)) // this requires Linux 6.3, and tcx implies 6.6
 	if err != nil {

@@ -35,7 +35,7 @@ func TestLabVerifierAcceptsConntrackCode(t *testing.T) {
 		// The verifier checks only the code for the underlay's address family.
 		for _, self := range []netip.Addr{netip.MustParseAddr("10.77.8.1"), netip.MustParseAddr("fd00:77::1")} {
 			config := programConfig{program: name, vtep: self, mesh: probeMeshConfig,
-				layer3Links: [maxLayer3Links]uint32{1}, tunnel: tunnelConfig{1, 1}}
+				layer3Links: [maxLayer3Links]uint32{1}}
 			if _, err := dp.load(config); err != nil {
 				t.Errorf("%s at %s: %v", name, self, err)
 				if refused, ok := errors.AsType[*ebpf.VerifierError](err); ok {

@@ -214,7 +214,7 @@ func (dp *Datapath) plan(d Desired, full bool) (want tables, hooks []hook, err e
 		return want, nil, err
 	}
 	dp.host = hostConfig(d)
-	dp.host.layer3Links, dp.host.tunnel = dp.underlay.layer3Links, dp.underlay.tunnel
+	dp.host.layer3Links = dp.underlay.layer3Links
 	dp.host.mesh, err = dp.meshConfigFor(d)
 	if err != nil {
 		return want, nil, err

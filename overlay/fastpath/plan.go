@@ -83,7 +83,7 @@ func plan(d Desired, ifindexes linkIndexes, routes map[netip.Addr]vxlan.Underlay
 	underlay6 := hostConfig(d).vtep.Is6()
 	for _, node := range d.Nodes {
 		if link := routes[node].Link; link != 0 && len(hooks) > 0 && node.Is6() == underlay6 {
-			t.addHost(node, link)
+			t.addHost(node, routes[node], d.Tunnel)
 			nics[link] = true
 		}
 	}
@@ -154,7 +154,11 @@ func remoteEntry(n vxlan.Network, vtep netip.Addr, routes map[netip.Addr]vxlan.U
 	if vtep.Is4() != n.Local.Is4() || mtu <= 0 {
 		return to, false
 	}
-	return bpfFdbEntry{Vtep: vtepKey(vtep), HostIfindex: uint32(route.Link), Mtu: uint32(mtu)}, true
+	to = bpfFdbEntry{Vtep: vtepKey(vtep), HostIfindex: uint32(route.Link), Mtu: uint16(mtu)}
+	if route.Layer3 {
+		to.Layer3 = 1
+	}
+	return to, true
 }
 
 // addTasks adds the local tasks of a network, and returns their hooks.

@@ -102,7 +102,8 @@ type bpfFdbEntry struct {
 	Vtep        uint32
 	HostIfindex uint32
 	TaskIfindex uint32
-	Mtu         uint32
+	Mtu         uint16
+	Layer3      uint16
 }
 
 type bpfFdbKey struct {
@@ -138,6 +139,13 @@ type bpfNextHop struct {
 	Proto     uint8
 	NeighUsed bool
 	_         [6]byte
+}
+
+type bpfNode struct {
+	_        structs.HostLayout
+	Ifindex  uint32
+	OwnVtep4 uint32
+	Layer3   uint32
 }
 
 type bpfPortFlag uint32
@@ -310,8 +318,6 @@ type bpfVariableSpecs struct {
 	CfgTcpTimeoutSynRecv     *ebpf.VariableSpec `ebpf:"cfg_tcp_timeout_syn_recv"`
 	CfgTcpTimeoutTimeWait    *ebpf.VariableSpec `ebpf:"cfg_tcp_timeout_time_wait"`
 	CfgTransitIfindex        *ebpf.VariableSpec `ebpf:"cfg_transit_ifindex"`
-	CfgTunnelIfindex         *ebpf.VariableSpec `ebpf:"cfg_tunnel_ifindex"`
-	CfgTunnelVtep4           *ebpf.VariableSpec `ebpf:"cfg_tunnel_vtep4"`
 	CfgUdpTimeout            *ebpf.VariableSpec `ebpf:"cfg_udp_timeout"`
 	CfgUdpTimeoutStream      *ebpf.VariableSpec `ebpf:"cfg_udp_timeout_stream"`
 	CfgUnderlay6             *ebpf.VariableSpec `ebpf:"cfg_underlay6"`
@@ -415,8 +421,6 @@ type bpfVariables struct {
 	CfgTcpTimeoutSynRecv     *ebpf.Variable `ebpf:"cfg_tcp_timeout_syn_recv"`
 	CfgTcpTimeoutTimeWait    *ebpf.Variable `ebpf:"cfg_tcp_timeout_time_wait"`
 	CfgTransitIfindex        *ebpf.Variable `ebpf:"cfg_transit_ifindex"`
-	CfgTunnelIfindex         *ebpf.Variable `ebpf:"cfg_tunnel_ifindex"`
-	CfgTunnelVtep4           *ebpf.Variable `ebpf:"cfg_tunnel_vtep4"`
 	CfgUdpTimeout            *ebpf.Variable `ebpf:"cfg_udp_timeout"`
 	CfgUdpTimeoutStream      *ebpf.Variable `ebpf:"cfg_udp_timeout_stream"`
 	CfgUnderlay6             *ebpf.Variable `ebpf:"cfg_underlay6"`

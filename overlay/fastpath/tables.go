@@ -22,7 +22,7 @@ type table[K, V comparable] map[K]V
 type tables struct {
 	fdb           table[bpfFdbKey, bpfFdbEntry]
 	sources       table[bpfSourceKey, bpfSourceAddrs]
-	hosts         table[uint32, uint32]
+	hosts         table[uint32, bpfNode]
 	vteps6        table[uint32, bpfAddress]
 	neighbors     table[bpfAddress, bpfFdbKey]
 	addresses     table[uint32, bpfAddress]
@@ -35,7 +35,7 @@ type tables struct {
 
 func newTables() tables {
 	return tables{table[bpfFdbKey, bpfFdbEntry]{}, table[bpfSourceKey, bpfSourceAddrs]{},
-		table[uint32, uint32]{}, table[uint32, bpfAddress]{}, table[bpfAddress, bpfFdbKey]{},
+		table[uint32, bpfNode]{}, table[uint32, bpfAddress]{}, table[bpfAddress, bpfFdbKey]{},
 		table[uint32, bpfAddress]{}, table[bpfPortKey, uint8]{}, table[bpfPrefixKey, uint8]{},
 		table[bpfPrefixKey, uint8]{}, table[uint32, uint8]{}, table[bpfBackendKey, uint16]{}}
 }

@@ -29,9 +29,6 @@ func (t Tunnel) contains(vtep netip.Addr) bool {
 	return found
 }
 
-// tunnelConfig contains the load-time constants for Tunnel.PublicVTEP.
-type tunnelConfig struct{ ifindex, vtep uint32 }
-
 // underlayQuery contains the parts of Desired that determine the underlay.
 type underlayQuery struct {
 	ownVTEP     netip.Addr
@@ -55,11 +52,10 @@ type underlay struct {
 	query       underlayQuery
 	routes      map[netip.Addr]vxlan.Underlay // by VTEP. Nodes without a route use the slow path
 	layer3Links [maxLayer3Links]uint32
-	tunnel      tunnelConfig
 }
 
 func (u underlay) equal(o underlay) bool {
-	return u.layer3Links == o.layer3Links && u.tunnel == o.tunnel && maps.Equal(u.routes, o.routes)
+	return u.layer3Links == o.layer3Links && maps.Equal(u.routes, o.routes)
 }
 
 // readUnderlay reads the routes to the desired nodes, and the types of the clients' interfaces.
@@ -101,9 +97,6 @@ func (u *underlay) addTunnel(link vxlan.Underlay) {
 		if node != q.ownVTEP && q.tunnel.contains(node) {
 			u.routes[node] = link
 		}
-	}
-	if q.tunnel.PublicVTEP.Is4() {
-		u.tunnel = tunnelConfig{uint32(link.Link), toIP4(q.tunnel.PublicVTEP)}
 	}
 }
 

@@ -63,7 +63,7 @@ func TestExcessLayer3LinksUseSlowPath(t *testing.T) {
 func TestRemoteEntryHasSmallerOfBothMTUs(t *testing.T) {
 	vtep := netip.MustParseAddr("192.0.2.2")
 	n := vxlan.Network{Local: netip.MustParseAddr("192.0.2.1"), MTU: 1450}
-	for route, want := range map[int]uint32{1400: 1350, 1500: 1450, 9000: 1450} {
+	for route, want := range map[int]uint16{1400: 1350, 1500: 1450, 9000: 1450} {
 		got, ok := remoteEntry(n, vtep, map[netip.Addr]vxlan.Underlay{vtep: {Link: 2, MTU: route}})
 		if !ok || got.Mtu != want || got.HostIfindex != 2 {
 			t.Errorf("a route with the MTU %d gives %+v, want the MTU %d", route, got, want)

@@ -33,9 +33,16 @@ func vxlanOverhead(vtep netip.Addr) int {
 	return 70
 }
 
-// addHost adds another node, and the index of the NIC that reaches it.
-func (t tables) addHost(vtep netip.Addr, link int) {
-	t.hosts[vtepKey(vtep)] = uint32(link)
+// addHost adds another node, and the interface that reaches it.
+func (t tables) addHost(vtep netip.Addr, route vxlan.Underlay, tunnel Tunnel) {
+	node := bpfNode{Ifindex: uint32(route.Link)}
+	if route.Layer3 {
+		node.Layer3 = 1
+	}
+	if tunnel.PublicVTEP.Is4() && tunnel.contains(vtep) {
+		node.OwnVtep4 = toIP4(tunnel.PublicVTEP)
+	}
+	t.hosts[vtepKey(vtep)] = node
 	if !vtep.Is4() {
 		t.vteps6[vtepKey(vtep)] = toAddress(vtep)
 	}

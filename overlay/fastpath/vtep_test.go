@@ -26,7 +26,7 @@ func TestPlanUnderlay6(t *testing.T) {
 	far, foreign := netip.MustParseAddr("fd00::2"), netip.MustParseAddr("10.77.8.3")
 	routes := map[netip.Addr]vxlan.Underlay{far: {Link: 2, MTU: 1500}, foreign: {Link: 2, MTU: 1500}}
 	at := linkIndexes{"": {vxlan.TransitPort("app"): 3}, "/net-app": {vxlan.TransitLink: 4}}
-	for mtu, want := range map[int]uint32{1420: 1420, 1431: 1430} {
+	for mtu, want := range map[int]uint16{1420: 1420, 1431: 1430} {
 		n := vxlan.Network{ID: "app", Namespace: "/net-app", VNI: 4097, Local: netip.MustParseAddr("fd00::1"), MTU: mtu,
 			FastPath: true,
 			Peers:    []*vxlan.Peer{{MAC: "02:42:0a:00:00:02", VTEP: far}, {MAC: "02:42:0a:00:00:03", VTEP: foreign}}}

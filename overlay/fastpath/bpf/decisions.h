@@ -6,7 +6,7 @@
 //
 //	- shoald writes the lease. It does that after each change of the maps or the load balancers.
 //	- A SYN arrives, because a client may reuse its port for a connection to another backend.
-//	- DECISION_NS has passed. The next packet refreshes the conntrack timeouts, and notices changes by other processes.
+//	- DECISION_NS has passed. The next packet refreshes the conntrack timeouts, and notices external changes.
 
 #define DECISION_NS (100 * NSEC_PER_SEC / 1000)
 #define DECISION_BITS 9
@@ -56,11 +56,11 @@ static __always_inline struct decision *find_decision(const struct packet *p, en
 		__sync_fetch_and_add(syns, 1);
 	if (p->tcp_flags & (SYN | FIN | RST) || !*lease_ns)
 		return NULL;
-	// Both terms only grow. They are read before the conntrack entry, so a concurrent change invalidates the decision.
+	// Both terms only grow. They are read before the conntrack entry, so a concurrent change takes effect.
 	__u64 version = *lease_ns + *syns;
-	const struct flow *nat = &d->c.post_nat;
 	*valid = d->version == version && bpf_ktime_get_coarse_ns() < d->expires_ns && d->c.proto == p->proto &&
-		 d->c.host_mode == host_mode && (dir == DIR_ORIGINAL ? same_flow(f, &d->c.pre_nat) : is_reverse(f, nat));
+		 d->c.host_mode == host_mode &&
+		 (dir == DIR_ORIGINAL ? same_flow(f, &d->c.pre_nat) : is_reverse(f, &d->c.post_nat));
 	if (!*valid) {
 		d->version = version;
 		d->expires_ns = 0;

@@ -57,7 +57,7 @@ static __noinline int forward_direct_reply(struct __sk_buff *skb)
 	int action = inner.h_proto == ether_type(false) ? try_direct_return(skb, entry_node->vtep) : TC_ACT_UNSPEC;
 	if (action != TC_ACT_UNSPEC)
 		return action;
-	if (vxlan_encap4(skb, &inner, entry_node, cfg_mesh_vni))
-		return send_to_node4(skb, entry_node->vtep, entry_node->host_ifindex);
+	if (vxlan_encap4(skb, &inner, entry_node->vtep, cfg_mesh_vni))
+		return send_to_node(skb, entry_node->vtep, entry_node->host_ifindex, entry_node->layer3, false);
 	return TC_ACT_SHOT;
 }

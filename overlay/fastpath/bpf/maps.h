@@ -48,16 +48,6 @@ enum shared_const {
 	PORT_KEY_HAS_ADDR_ID = 1u << 31, // see struct port_key
 };
 
-// Behind 1:1 NAT, the host's VTEP is its private address, but other nodes expect the public address. No router
-// translates the packets inside the node tunnel. Both constants are 0 on other hosts.
-volatile const __u32 cfg_tunnel_ifindex, cfg_tunnel_vtep4;
-
-// own_vtep4 returns the host's VTEP on an interface.
-static __always_inline __u32 own_vtep4(__u32 ifindex)
-{
-	return cfg_tunnel_vtep4 && ifindex == cfg_tunnel_ifindex ? cfg_tunnel_vtep4 : cfg_vtep4;
-}
-
 // The interfaces whose packets have no Ethernet header, such as WireGuard and TUN devices. Unused elements come last.
 volatile const __u32 cfg_layer3_ifindexes[MAX_LAYER3_LINKS];
 
@@ -109,7 +99,8 @@ struct fdb_entry {
 	__u32 vtep;
 	__u32 host_ifindex;
 	__u32 task_ifindex;
-	__u32 mtu; // of the inner packets that fit the route to another node, at most the network's MTU
+	__u16 mtu;    // of the inner packets that fit the route to another node, at most the network's MTU
+	__u16 layer3; // as in struct node
 };
 
 SPARSE_MAP(ways, BPF_MAP_TYPE_HASH, 262144, struct fdb_key, struct fdb_entry);
@@ -137,8 +128,18 @@ struct source_addrs {
 
 SPARSE_MAP(sources, BPF_MAP_TYPE_HASH, 65536, struct source_key, struct source_addrs);
 
-// hosts maps the VTEP of each other node to the NIC that reached it when shoald wrote the entry.
-SPARSE_MAP(hosts, BPF_MAP_TYPE_HASH, 65536, __u32, __u32);
+// node describes the interface that reached another node when shoald wrote the entry.
+struct node {
+	__u32 ifindex;
+	// Behind 1:1 NAT, cfg_vtep4 is the host's private address. No router translates the packets inside the node
+	// tunnel, so they need the public address. own_vtep4 is 0 in all other cases.
+	__u32 own_vtep4;
+	// The interface has no Ethernet header. Programs that are older than the interface lack it in their constants.
+	__u32 layer3;
+};
+
+// hosts contains the other nodes by VTEP.
+SPARSE_MAP(hosts, BPF_MAP_TYPE_HASH, 65536, __u32, struct node);
 
 // vteps6 contains the VTEPs of an IPv6 underlay. The key is addr_hash(VTEP), which stands for the VTEP in other maps.
 SPARSE_MAP(vteps6, BPF_MAP_TYPE_HASH, 16384, __u32, struct address);

@@ -243,7 +243,8 @@ static __always_inline struct next_hop *find_client(struct __sk_buff *skb, __u32
 	if (dir_matches && ct_read_connection(skb, ct, c, ipv6)) {
 		if (lookup_port(p->proto, &c->pre_nat, ipv6)) {
 			hop = route_to_client(skb, c, ipv6);
-			verdict = ct_update(skb, ct, c, DIR_REPLY, p->tcp_flags, can_reply(skb, l3_off, hop, ipv6), ipv6);
+			bool can_forward = can_reply(skb, l3_off, hop, ipv6);
+			verdict = ct_update(skb, ct, c, DIR_REPLY, p->tcp_flags, can_forward, ipv6);
 		}
 	} else if (dir_matches && !c->host_mode && !(ct->status & IPS_SEEN_REPLY)) {
 		record_affinity(c, ipv6);
@@ -287,9 +288,8 @@ static __noinline int send_to_remote_backend(struct __sk_buff *skb, const struct
 	const struct fdb_entry *to = &path->to;
 	watch_node(skb, to->vtep);
 	if (fits_mtu(skb, ETH_HLEN, to->mtu, skb->protocol == ether_type(true)) &&
-	    vxlan_encap(skb, &path->eth, to, cfg_mesh_vni)) {
-		int action = cfg_underlay6 ? send_to_node6(skb, to->host_ifindex)
-					   : send_to_node4(skb, to->vtep, to->host_ifindex);
+	    vxlan_encap(skb, &path->eth, to->vtep, cfg_mesh_vni)) {
+		int action = send_to_node(skb, to->vtep, to->host_ifindex, to->layer3, cfg_underlay6);
 		if (action != TC_ACT_UNSPEC)
 			return action;
 	}

@@ -106,13 +106,8 @@ static __always_inline int send_to_next_hop(struct __sk_buff *skb, struct next_h
 
 // send_to_node4 and send_to_node6 transmit an encapsulated frame on the host's current route. ifindex is the node's
 // entry in the map hosts. The caller has checked that the frame fits the MTU of that interface.
-//
-// They never leave a layer 3 interface for another route. When a VPN loses its routes, the default route would send the
-// frames unencrypted.
 static __always_inline int send_to_node4(struct __sk_buff *skb, __u32 vtep, __u32 ifindex)
 {
-	if (is_layer3_link(ifindex))
-		return bpf_redirect(ifindex, 0);
 	struct address source = v4_mapped(cfg_vtep4), dest = v4_mapped(vtep);
 	struct next_hop *hop = lookup_next_hop(skb, &source, &dest, IPPROTO_UDP, MIN_MTU, false);
 	if (hop)
@@ -124,8 +119,6 @@ static __always_inline int send_to_node4(struct __sk_buff *skb, __u32 vtep, __u3
 // the frame again and returns TC_ACT_UNSPEC. The VXLAN device then reports the MTU to the sender.
 static __always_inline int send_to_node6(struct __sk_buff *skb, __u32 ifindex)
 {
-	if (is_layer3_link(ifindex))
-		return bpf_redirect(ifindex, 0);
 	struct outer6 *h = (void *)(long)skb->data;
 	if ((void *)(h + 1) > (void *)(long)skb->data_end)
 		return TC_ACT_SHOT;
@@ -139,4 +132,28 @@ static __always_inline int send_to_node6(struct __sk_buff *skb, __u32 ifindex)
 	if (!vxlan_decap(skb, false, inner.h_proto == ether_type(true)) || !set_ethernet_header(skb, &inner))
 		return TC_ACT_SHOT;
 	return TC_ACT_UNSPEC;
+}
+
+// send_on_layer3 transmits an encapsulated frame without a route lookup. When a VPN loses its routes, the default route
+// would send the frame unencrypted.
+static __always_inline int send_on_layer3(struct __sk_buff *skb, __u32 vtep)
+{
+	struct node *node = bpf_map_lookup_elem(&hosts, &vtep);
+	struct iphdr *ip = (void *)(long)skb->data + ETH_HLEN;
+	if (!node || (void *)(ip + 1) > (void *)(long)skb->data_end)
+		return TC_ACT_SHOT;
+	if (node->own_vtep4) {
+		ip->saddr = node->own_vtep4;
+		ip->check = 0;
+		ip->check = ip4_csum(ip);
+	}
+	return bpf_redirect(node->ifindex, 0);
+}
+
+// send_to_node transmits an encapsulated frame. It returns TC_ACT_UNSPEC in the same case as send_to_node6.
+static __always_inline int send_to_node(struct __sk_buff *skb, __u32 vtep, __u32 ifindex, bool layer3, bool ipv6)
+{
+	if (layer3)
+		return send_on_layer3(skb, vtep);
+	return ipv6 ? send_to_node6(skb, ifindex) : send_to_node4(skb, vtep, ifindex);
 }

@@ -124,7 +124,7 @@ SEC("tc") int from_task(struct __sk_buff *skb)
 	// The VXLAN device fragments oversized frames, or reports the MTU to the task.
 	if (!fits_mtu(skb, ETH_HLEN, to->mtu, eth.h_proto == ether_type(true)))
 		return TC_ACT_UNSPEC;
-	if ((direct && own->direct_return) || vxlan_encap(skb, &eth, to, cfg_vni))
+	if ((direct && own->direct_return) || vxlan_encap(skb, &eth, to->vtep, cfg_vni))
 		return bpf_redirect_peer(cfg_transit_ifindex, 0);
 	return TC_ACT_UNSPEC;
 }
@@ -169,10 +169,11 @@ static __noinline int send_encapsulated4(struct __sk_buff *skb)
 {
 	struct outer4 *h = (void *)(long)skb->data;
 	if ((void *)(h + 1) > (void *)(long)skb->data_end || h->eth.h_proto != ether_type(false) ||
-	    h->ip.protocol != IPPROTO_UDP || h->tunnel.udp.dest != cfg_vxlan_port)
+	    h->ip.saddr != cfg_vtep4 || h->ip.protocol != IPPROTO_UDP || h->tunnel.udp.dest != cfg_vxlan_port)
 		return TC_ACT_SHOT;
-	__u32 vtep = h->ip.daddr, *ifindex = bpf_map_lookup_elem(&hosts, &vtep);
-	return ifindex && h->ip.saddr == own_vtep4(*ifindex) ? send_to_node4(skb, vtep, *ifindex) : TC_ACT_SHOT;
+	__u32 vtep = h->ip.daddr;
+	struct node *node = bpf_map_lookup_elem(&hosts, &vtep);
+	return node ? send_to_node(skb, vtep, node->ifindex, node->layer3, false) : TC_ACT_SHOT;
 }
 
 static __noinline int send_encapsulated6(struct __sk_buff *skb)
@@ -183,8 +184,9 @@ static __noinline int send_encapsulated6(struct __sk_buff *skb)
 	const struct address *addrs = (void *)h + offsetof(struct outer6, ip.saddr), own = own_vtep6();
 	if (!same_address(&addrs[0], &own) || h->ip.nexthdr != IPPROTO_UDP || h->tunnel.udp.dest != cfg_vxlan_port)
 		return TC_ACT_SHOT;
-	__u32 vtep = addr_hash(&addrs[1]), *ifindex = bpf_map_lookup_elem(&hosts, &vtep);
-	int action = ifindex ? send_to_node6(skb, *ifindex) : TC_ACT_SHOT;
+	__u32 vtep = addr_hash(&addrs[1]);
+	struct node *node = bpf_map_lookup_elem(&hosts, &vtep);
+	int action = node ? send_to_node(skb, vtep, node->ifindex, node->layer3, true) : TC_ACT_SHOT;
 	return action == TC_ACT_UNSPEC ? bpf_redirect(skb->ifindex, 0) : action; // back, for the VXLAN device
 }
 
@@ -229,10 +231,9 @@ static __always_inline bool is_vxlan(struct __sk_buff *skb, __u32 l3_off, bool i
 }
 
 // source_vtep4 and source_vtep6 return the sender's key in the map hosts, or 0 if the datagram needs the slow path.
-static __always_inline __u32 source_vtep4(const struct outer4 *h, __u32 ifindex)
+static __always_inline __u32 source_vtep4(const struct outer4 *h)
 {
-	if (h->ip.daddr != own_vtep4(ifindex) || h->tunnel.udp.check || h->ip.frag_off & IP_FRAGMENT_MASK ||
-	    (h->ip.tos & ECN_CE) == ECN_CE)
+	if (h->tunnel.udp.check || h->ip.frag_off & IP_FRAGMENT_MASK || (h->ip.tos & ECN_CE) == ECN_CE)
 		return 0;
 	return h->ip.saddr;
 }
@@ -258,13 +259,15 @@ static __always_inline int from_node(struct __sk_buff *skb, bool outer_ipv6)
 		return TC_ACT_UNSPEC;
 	note_packet_from(outer_ipv6 ? addr_hash(frame + offsetof(struct outer6, ip.saddr))
 				    : ((struct outer4 *)frame)->ip.saddr);
-	__u32 vtep = outer_ipv6 ? source_vtep6(frame) : source_vtep4(frame, skb->ifindex);
+	__u32 vtep = outer_ipv6 ? source_vtep6(frame) : source_vtep4(frame);
 	if (!vtep)
 		return TC_ACT_UNSPEC;
 	struct tunnel *t = frame + ETH_HLEN + ip_hlen(outer_ipv6);
-	__u32 *ifindex = bpf_map_lookup_elem(&hosts, &vtep);
-	if (t->flags != VXLAN_HF_VNI || t->vni == GATEWAY_VNI || !ifindex || *ifindex != skb->ifindex)
+	struct node *node = bpf_map_lookup_elem(&hosts, &vtep);
+	if (t->flags != VXLAN_HF_VNI || t->vni == GATEWAY_VNI || !node || node->ifindex != skb->ifindex)
 		return TC_ACT_UNSPEC; // the firewall drops datagrams that do not come from a node of the cluster
+	if (!outer_ipv6 && ((struct outer4 *)frame)->ip.daddr != (node->own_vtep4 ?: cfg_vtep4))
+		return TC_ACT_UNSPEC;
 	struct ethhdr inner = t->inner;
 	bool ipv6 = inner.h_proto == ether_type(true);
 	if (ipv6 ? !outer_ipv6 && !cfg_can_decap_ipv6 : inner.h_proto != ether_type(false))

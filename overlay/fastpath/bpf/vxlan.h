@@ -81,8 +81,7 @@ static __always_inline void write_tunnel(struct tunnel *t, __be16 source_port, _
 	t->inner = *inner;
 }
 
-static __always_inline bool vxlan_encap4(struct __sk_buff *skb, const struct ethhdr *inner, const struct fdb_entry *to,
-					 __u32 vni)
+static __always_inline bool vxlan_encap4(struct __sk_buff *skb, const struct ethhdr *inner, __u32 vtep, __u32 vni)
 {
 	__u32 udp_len = skb->len - ETH_HLEN + sizeof(struct tunnel);
 	__be16 source_port = bpf_htons(FIRST_DYNAMIC_PORT + flow_hash(skb));
@@ -102,8 +101,8 @@ static __always_inline bool vxlan_encap4(struct __sk_buff *skb, const struct eth
 	h->ip.id = id;
 	h->ip.ttl = OUTER_TTL;
 	h->ip.protocol = IPPROTO_UDP;
-	h->ip.saddr = own_vtep4(to->host_ifindex);
-	h->ip.daddr = to->vtep;
+	h->ip.saddr = cfg_vtep4;
+	h->ip.daddr = vtep;
 	h->ip.check = ip4_csum((void *)h + ETH_HLEN);
 	write_tunnel(&h->tunnel, source_port, udp_len, vni, inner);
 	return true;
@@ -175,10 +174,9 @@ static __always_inline bool vxlan_encap6(struct __sk_buff *skb, const struct eth
 // vxlan_encap encapsulates the frame, with inner as its inner Ethernet header. send_to_next_hop sets the outer MAC
 // addresses later. vxlan_encap returns false and leaves the frame unchanged if only the VXLAN device can send it, for
 // example because it is already encapsulated.
-static __always_inline bool vxlan_encap(struct __sk_buff *skb, const struct ethhdr *inner, const struct fdb_entry *to,
-					__u32 vni)
+static __always_inline bool vxlan_encap(struct __sk_buff *skb, const struct ethhdr *inner, __u32 vtep, __u32 vni)
 {
-	return cfg_underlay6 ? vxlan_encap6(skb, inner, to->vtep, vni) : vxlan_encap4(skb, inner, to, vni);
+	return cfg_underlay6 ? vxlan_encap6(skb, inner, vtep, vni) : vxlan_encap4(skb, inner, vtep, vni);
 }
 
 // set_ethernet_header replaces the Ethernet header of a frame whose headers are already readable.

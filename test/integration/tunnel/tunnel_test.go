@@ -30,6 +30,11 @@ func TestJoin(t *testing.T) {
 	c.join(h[3], h[4], h[5], h[7])
 	c.step("AllPairs", (*cluster).allPairs)
 	c.step("MeshBehindOneToOneNAT", func(c *cluster) { c.eventually("a response", c.mesh(h[2])) })
+	c.step("FastPathBehindOneToOneNAT", func(c *cluster) {
+		id := strings.TrimSpace(c.netctl(h[1], "network inspect -f {{.ID}} app"))
+		traffic := c.reaches(h[2], h[5], c.tasks())
+		c.eventually("eBPF forwards", func() error { return h[2].BypassesVXLAN(c.Context(), id, traffic) })
+	})
 	c.features(h[1], h[6], h[5])
 	c.step("Paths", func(c *cluster) {
 		for _, pair := range [][2]int{{1, 6}, {2, 5}, {3, 4}, {6, 7}} {
