@@ -64,7 +64,7 @@ func TestLab(t *testing.T) {
 		{"Encrypted", encrypted},
 		{"Sight", sight},
 		{"Idle", idle},
-		{"ScaleUpDown", scaleUpDown},
+		{"ScaleUpDown", scaleUpDown}, {"OnlyReplica", onlyReplica},
 		{"TaskKilledIsReplaced", taskKilledIsReplaced},
 		{"Health", health}, {"Dependent", dependent}, {"ClusterMeets", clusterMeets},
 		{"MissingImage", missingImage}, {"ImageFromOneHost", imageFromOneHost},
@@ -90,7 +90,7 @@ func TestKernelPath(t *testing.T) {
 	}, "whoami.tar")
 	runAll(t, l, []labTest{
 		{"Mesh", mesh}, {"Names", names}, {"UDP", udp}, {"SourceKept", sourceKept}, {"Hairpin", hairpin},
-		{"HostMode", hostMode}, {"Idle", idle}, {"ScaleUpDown", scaleUpDown},
+		{"HostMode", hostMode}, {"Idle", idle}, {"ScaleUpDown", scaleUpDown}, {"OnlyReplica", onlyReplica},
 		{"TaskKilledIsReplaced", taskKilledIsReplaced}, {"ShoaldKill9", shoaldKill9}, {"HostPowerCut", hostPowerCut},
 		{"ProxyClients", proxyClients}, {"ExtendIngress", extendIngress},
 		{"ClientsInTaskSubnets", clientsInTaskSubnets}, {"LANInGatewaySubnet", lanInGatewaySubnet},
