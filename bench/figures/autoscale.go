@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"os"
@@ -95,21 +96,41 @@ func wake(ctx context.Context, l *lab.Lab, rounds int) error {
 	if err := l.Call(ctx, http.MethodPost, "/services/create", spec, nil); err != nil {
 		return err
 	}
-	var took []time.Duration
+	var took, held []time.Duration
 	var err error
 	for i := 0; i < rounds && err == nil; i++ {
 		err = testbed.Await(ctx, "a standby task alone", func(ctx context.Context) error { return asleep(ctx, l) })
 		if err == nil {
 			h, began := l.Hosts()[i%len(l.Hosts())], time.Now()
-			address := net.JoinHostPort(h.Address.String(), strconv.Itoa(testbed.Port))
-			_, err = load.AskerWithin(testbed.Timeout, address, nil)(ctx)
-			took = append(took, time.Since(began))
+			var up time.Duration
+			up, err = uptime(ctx, net.JoinHostPort(h.Address.String(), strconv.Itoa(testbed.Port)))
+			took, held = append(took, time.Since(began)), append(held, up)
 		}
 	}
 	if err == nil {
 		fmt.Println("the first request:", distribution(took))
+		fmt.Println("of that, after the task listens:", distribution(held))
 	}
 	return errors.Join(err, l.Call(context.WithoutCancel(ctx), http.MethodDelete, "/services/"+testbed.Web, nil, nil))
+}
+
+// uptime returns for how long the task has listened when a request over a new connection reaches it.
+func uptime(ctx context.Context, address string) (time.Duration, error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+"/uptime", nil)
+	if err != nil {
+		return 0, err
+	}
+	client := http.Client{Timeout: testbed.Timeout, Transport: &http.Transport{DisableKeepAlives: true}}
+	response, err := client.Do(request)
+	if err != nil {
+		return 0, err
+	}
+	defer response.Body.Close()
+	text, err := io.ReadAll(io.LimitReader(response.Body, 64))
+	if err != nil {
+		return 0, err
+	}
+	return time.ParseDuration(string(text))
 }
 
 func asleep(ctx context.Context, l *lab.Lab) error {

@@ -79,6 +79,8 @@ func handler(exit func(int)) http.Handler {
 		w.WriteHeader(int(health.Load()))
 		fmt.Fprintf(w, "health=%d\n", health.Load())
 	})
+	listening := time.Now()
+	mux.HandleFunc("GET /uptime", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, time.Since(listening)) })
 	mux.HandleFunc("GET /show", show)
 	mux.HandleFunc("GET /slow", slow)
 	mux.HandleFunc("GET /visits", visits)

@@ -41,7 +41,7 @@ func TestHTTP(t *testing.T) {
 		status int
 	}{
 		{"/health", 200}, {"/health?set=503", 503}, {"/health", 503}, {"/health?set=x", 400}, {"/health?set=200", 200},
-		{"/health", 200},
+		{"/health", 200}, {"/uptime", 200},
 		{"/slow?ms=1", 200}, {"/slow?ms=-1", 400}, {"/exit?code=999", 400}, {"/nope", 404}, {"/exit?code=7", 200},
 	} {
 		if status, text := body(t, server.URL+step.path); status != step.status {
