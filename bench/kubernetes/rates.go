@@ -117,20 +117,16 @@ func (c *cluster) paths(ctx context.Context, services []service, fail func(error
 }
 
 // rate returns the requests per second of one job.
-func (p path) rate(job load.Job) (float64, error) {
-	var r load.Result
+func (p path) rate(job load.Job) (rate float64, err error) {
 	job.Target = p.to
-	err := pinned(p.from, func() (err error) {
-		r, err = load.Run(job)
+	err = pinned(p.from, func() error {
+		rate, err = load.Rate(job)
 		return err
 	})
-	switch {
-	case err != nil:
+	if err != nil {
 		return 0, fmt.Errorf("%s: %w", p.name, err)
-	case r.Failed > 0:
-		return 0, fmt.Errorf("%s: %d connections failed: %s", p.name, r.Failed, r.Failure)
 	}
-	return float64(r.Count) / r.Seconds, nil
+	return rate, nil
 }
 
 // pinned runs f in a network namespace, on the first CPU that this process may use.

@@ -109,20 +109,14 @@ func compare(ctx context.Context, title string, job load.Job, rounds int, groups
 }
 
 // rate returns requests per second, or Mbit/s for a bulk job.
-func (p path) rate(job load.Job) (float64, error) {
-	var r load.Result
+func (p path) rate(job load.Job) (rate float64, err error) {
 	job.Target = p.to.addr
-	err := netns.Do(p.from.namespace, func() (err error) {
-		r, err = load.Run(job)
+	err = netns.Do(p.from.namespace, func() error {
+		rate, err = load.Rate(job)
 		return err
 	})
-	switch {
-	case err != nil:
+	if err != nil {
 		return 0, fmt.Errorf("%s: %w", p.name, err)
-	case r.Failed > 0:
-		return 0, fmt.Errorf("%s: %d connections failed: %s", p.name, r.Failed, r.Failure)
-	case job.Kind == load.Bulk:
-		return float64(r.Bytes) * 8 / 1e6 / r.Seconds, nil
 	}
-	return float64(r.Count) / r.Seconds, nil
+	return rate, nil
 }
