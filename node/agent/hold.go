@@ -4,11 +4,14 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
+	"shoal/internal/wait"
 	"shoal/overlay/endpoint"
 )
 
@@ -30,24 +33,65 @@ func (w *taskRunner) canHold(t *api.Task) bool {
 // connections, because its service is down.
 func (w *taskRunner) holdForHandover(ctx context.Context, t *api.Task) {
 	planned := t.DesiredState == swarm.TaskStateReady && t.StartAfter.IsZero()
-	if !planned || !w.canHold(t) || w.a.cfg.Activator.Backends(t.ServiceID) != 1 {
+	if w.local.HoldsUntil.IsZero() && planned && w.canHold(t) && w.a.cfg.Activator.Backends(t.ServiceID) == 1 {
+		w.mu.Lock()
+		w.local.HoldsUntil = time.Now().Add(holdTimeout)
+		w.mu.Unlock()
+		w.persist() // before the rule exists, so that the next daemon removes the rule
+	}
+	if !w.hold(ctx, t) {
 		return
 	}
-	// The rule outlasts the endpoint's state, so that no load balancer sends clients to a task that is not ready.
-	until := time.Now().Add(holdTimeout + w.a.cfg.scaleTimeout(appliedTimeout))
-	if err := w.a.cfg.Activator.Hold(ctx, w.id, until); err != nil {
-		w.a.cfg.Activator.Forget(w.id)
-		w.a.cfg.Logger.Warn("failed to hold connections for a replacement task, continuing anyway",
-			"task", w.id, "error", err)
-		return
-	}
-	w.holds.Store(true)
-	w.publish(t, endpoint.Holding)
-	time.AfterFunc(holdTimeout, func() { w.expireHold(t) })
 	if missing := w.awaitApplied(ctx); len(missing) > 0 && ctx.Err() == nil {
 		w.a.cfg.Logger.Warn("failed to confirm that all nodes can route to a replacement task, continuing anyway",
 			"task", w.id, "silent", missing)
 	}
+}
+
+// hold starts to hold connections, or continues after a restart of the daemon. It reports whether connections wait.
+func (w *taskRunner) hold(ctx context.Context, t *api.Task) bool {
+	if !w.canHold(t) || !time.Now().Before(w.local.HoldsUntil) {
+		return false
+	}
+	if err := w.a.cfg.Activator.Hold(ctx, w.id, w.ruleDeadline()); err != nil {
+		w.a.cfg.Activator.Forget(w.id)
+		w.a.cfg.Logger.Warn("failed to hold connections for a replacement task, continuing anyway",
+			"task", w.id, "error", err)
+		return false
+	}
+	w.holds.Store(true)
+	w.publish(t, endpoint.Holding)
+	time.AfterFunc(time.Until(w.local.HoldsUntil), func() { w.expireHold(t) })
+	return true
+}
+
+// ruleDeadline returns when the kernel stops holding connections. The rule outlasts the endpoint's state, so that no
+// load balancer sends clients to a task that is not ready.
+func (w *taskRunner) ruleDeadline() time.Time {
+	return w.local.HoldsUntil.Add(w.a.cfg.scaleTimeout(appliedTimeout))
+}
+
+// endHold resumes the connections of a task that has become ready. A task without a health check or a known port is
+// ready before it listens. Its connections wait until it listens on any port, for at most its ready timeout. The task
+// itself does not wait, because it may never listen.
+func (w *taskRunner) endHold(ctx context.Context, helpers *sync.WaitGroup, t *api.Task) {
+	if ports, _ := w.listenPorts(t); len(ports) > 0 || w.local.Check != nil || w.a.cfg.Activator == nil {
+		w.letClientsIn(ctx)
+		return
+	}
+	helpers.Go(func() {
+		settings, _ := labels.Parse(t.ServiceLabels) // the managers reject invalid labels
+		limited, cancel := context.WithTimeout(ctx, min(settings.ReadyTimeout, holdTimeout))
+		defer cancel()
+		for range (wait.Backoff{Min: acceptPollMin, Max: heldPollMax}).Attempts(limited) {
+			if w.a.cfg.Activator.Listens(w.id) {
+				break
+			}
+		}
+		if ctx.Err() == nil {
+			w.letClientsIn(ctx)
+		}
+	})
 }
 
 // expireHold removes a task that still holds connections from the load balancers.

@@ -77,7 +77,7 @@ func (w *taskRunner) drainForUser(ctx context.Context) {
 // task counts as running already.
 func (w *taskRunner) publishReady(ctx context.Context, helpers *sync.WaitGroup, t *api.Task) (applied <-chan struct{}) {
 	if t.Standby || w.holds.Load() {
-		w.letClientsIn(ctx)
+		w.endHold(ctx, helpers, t)
 	}
 	w.a.cfg.Network.SetLive(w.id, true)
 	w.publish(t, endpoint.Ready)

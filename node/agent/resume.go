@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
@@ -26,7 +27,7 @@ func (w *taskRunner) resume(ctx context.Context) error {
 		w.a.markUnreported(w.id)
 		return nil
 	}
-	w.holds.Store(state != swarm.TaskStateRunning && w.canHold(task)) // the earlier run may have left its rule
+	w.holds.Store(time.Now().Before(w.ruleDeadline())) // the earlier run may have left its rule
 	if api.Rank(state) < api.Rank(swarm.TaskStateStarting) {
 		w.a.markUnreported(w.id)
 		return nil // prepare makes everything again
@@ -55,6 +56,9 @@ func (w *taskRunner) resume(ctx context.Context) error {
 		w.connected = task
 		if _, err := w.a.cfg.Network.Connect(ctx, task); err != nil {
 			return fmt.Errorf("restore the network of task %s after a node restart: %w", w.id, err)
+		}
+		if state != swarm.TaskStateRunning && task.ShouldRun() {
+			w.hold(ctx, task)
 		}
 	}
 	w.a.markUnreported(w.id)

@@ -20,6 +20,8 @@ type Activator interface {
 	Release(ctx context.Context, taskID string) error
 	// Forget frees the packets that Hold keeps for Release.
 	Forget(taskID string)
+	// Listens reports whether the task has a TCP listener that other tasks can reach. It is true if that is unknown.
+	Listens(taskID string) bool
 	// Backends counts the ready and draining tasks of a service on all nodes.
 	Backends(serviceID string) int
 	// AwaitCall waits until a client tries to connect, or ctx ends.

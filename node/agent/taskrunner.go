@@ -84,6 +84,8 @@ type local struct {
 	// Exposed are the TCP ports that the image exposes.
 	Exposed  []uint16     `json:",omitempty"`
 	Observed api.Observed `json:"Observed,omitzero"`
+	// HoldsUntil is when a replacement task stops holding connections at the latest. It is zero for other tasks.
+	HoldsUntil time.Time `json:",omitzero"`
 	// Cause classifies Status. It changes together with the texts of Status.
 	Cause api.ProblemCode `json:",omitempty"`
 	// Last is the status of a container that has ended, in files of earlier versions. restoreContainer hands it to the

@@ -3,11 +3,13 @@ package daemon
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
 	"shoal/dataplane/activator"
 	"shoal/dataplane/netpolicy"
+	"shoal/dataplane/sockdiag"
 	"shoal/node/agent"
 	"shoal/node/netsync"
 	"shoal/overlay/endpoint"
@@ -42,6 +44,12 @@ func (d *taskActivator) Backends(serviceID string) (count int) {
 		}
 	}
 	return count
+}
+
+func (d *taskActivator) Listens(taskID string) bool {
+	listeners, err := sockdiag.Listeners(d.syncer.NamespacePath(taskID))
+	return err != nil || slices.ContainsFunc(listeners,
+		func(l sockdiag.Listener) bool { return l.Protocol == "tcp" && !l.At.Addr().IsLoopback() })
 }
 
 func (d *taskActivator) Hold(ctx context.Context, taskID string, until time.Time) error {
