@@ -40,6 +40,8 @@ type Namespace struct {
 	Listens []Listen
 	// StandsBy is set for a task that starts with its first connection of TCP.
 	StandsBy bool `json:",omitempty"`
+	// Holds is set for a replacement task at which TCP connections wait.
+	Holds bool `json:",omitempty"`
 	// Rules are the packet filter rules of other programs in the node's own namespace, and the user's.
 	Rules []ruleset.Chain `json:",omitempty"`
 	// Tunnels is set for the node's own namespace while the cluster has tunnel nodes.

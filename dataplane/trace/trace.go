@@ -386,6 +386,9 @@ func (t *tracer) deliver(w walk) {
 	case w.at.StandsBy && w.proto == lb.TCP:
 		end("starts the standby task and waits until it listens", Delivered, "")
 		return
+	case w.at.Holds && w.proto == lb.TCP && !w.dst.Addr().IsLoopback():
+		end("waits until the replacement task is ready", Delivered, "")
+		return
 	case w.proto == lb.SCTP && w.at.Path != "":
 		end("delivered to "+w.dst.String()+" (SCTP listeners are not checked)", Delivered, "")
 		return

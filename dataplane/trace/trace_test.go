@@ -232,6 +232,16 @@ func TestNotOnTheNetwork(t *testing.T) {
 		[]string{"they share no network"})
 }
 
+// TestHeldConnection checks that a replacement task without a listener does not appear to refuse TCP connections.
+func TestHeldConnection(t *testing.T) {
+	w := world()
+	w.Namespaces[3].Holds, w.Namespaces[3].Listens = true, []Listen{}
+	check(t, w, from("n1", "web.1", "10.0.1.12:80", lb.TCP), []string{"delivered n2/web.2 10.0.1.12:80 from 10.0.1.11"},
+		[]string{"waits until the replacement task is ready"})
+	check(t, w, from("n1", "web.1", "10.0.1.12:80", lb.UDP), []string{"refused n2/web.2 10.0.1.12:80 from 10.0.1.11"},
+		nil)
+}
+
 func check(t *testing.T, w World, p Packet, want, words []string) {
 	t.Helper()
 	var got, text []string

@@ -198,6 +198,8 @@ func (b *worldBuilder) addSandbox(node string, sb vxlan.Sandbox) {
 		Balancer: driver.Name(), Tables: driver.Tables(),
 		Firewall: b.translation[sb.Namespace], Listens: b.o.listens[sb.Namespace],
 		StandsBy: b.s.Tasks[sb.ID] != nil && b.s.Tasks[sb.ID].StandsBy(), Policy: b.policyOf(sb.ID),
+		Holds: slices.ContainsFunc(b.records,
+			func(r endpoint.Record) bool { return r.Key == sb.ID && r.Value.State == endpoint.Holding }),
 	}
 	if len(ns.Policy.Inbound) > 0 {
 		ref := b.s.serviceRef(sb.ID)
