@@ -10,11 +10,15 @@ import (
 	"time"
 
 	"github.com/anishathalye/porcupine"
+
+	"shoal/test/framework/load"
 )
 
 const (
 	databaseClients = 2
 	databasePause   = 100 * time.Millisecond
+	// databaseRoute is the name of the route to the database, which has one replica.
+	databaseRoute = "database"
 )
 
 // access is a read or a write of the database's register. Each write has another value.
@@ -115,20 +119,26 @@ func (c *cluster) accessDatabase(ctx context.Context, host int, write bool) erro
 	})
 }
 
-// useDatabase runs the database's clients until stop is called.
-func (c *cluster) useDatabase(ctx context.Context) (stop func()) {
+// useDatabase runs the database's clients until stop is called, which returns their failed accesses.
+func (c *cluster) useDatabase(ctx context.Context) (stop func() []load.Sample) {
 	ctx, cancel := context.WithCancel(ctx)
 	var clients sync.WaitGroup
+	var failures [databaseClients][]load.Sample
 	for client := range databaseClients {
 		clients.Go(func() {
 			for n := client; ctx.Err() == nil; n++ {
-				_ = c.accessDatabase(ctx, n, n%2 == 0) // the history has the result
+				began := time.Now()
+				if err := c.accessDatabase(ctx, n, n%2 == 0); err != nil && ctx.Err() == nil {
+					failures[client] = append(failures[client],
+						load.Sample{Began: began, Route: databaseRoute, Failed: err.Error()})
+				}
 				sleep(ctx, databasePause)
 			}
 		})
 	}
-	return func() {
+	return func() []load.Sample {
 		cancel()
 		clients.Wait()
+		return slices.Concat(failures[:]...)
 	}
 }

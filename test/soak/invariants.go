@@ -231,8 +231,11 @@ func (c *cluster) nothingWasLost(_ context.Context, o *outcome) error {
 	if op.removesHost || op.losesHosts || o.Fault != "" && (!faults[o.Fault].harmless || o.Operation != "") {
 		return nil
 	}
+	// The previous release holds no connections, and a node without its daemon cannot reply to a new task.
+	databaseMayFail := c.runsRelease() || op.restarts || o.Fault != ""
 	lost := slices.DeleteFunc(o.failures, func(s load.Sample) bool {
-		return s.Route == floatingRoute && (op.movesAddress || o.Fault != "")
+		return s.Route == floatingRoute && (op.movesAddress || o.Fault != "") ||
+			s.Route == databaseRoute && databaseMayFail
 	})
 	if len(lost) > 0 {
 		return fmt.Errorf("in the step that began at %s:\n%s", o.began.UTC().Format(time.TimeOnly+".000"),

@@ -69,7 +69,7 @@ func (c *cluster) perform(ctx context.Context, s Step) error {
 		err = prober.WaitEnded(ctx, time.Now()) // Stop would hide a request that hangs
 	}
 	prober.Stop()
-	stopDatabase()
+	o.failures = stopDatabase()
 	if violation := c.reportedViolation(); violation != nil {
 		return violation
 	}
