@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"shoal/overlay/netns"
-	"shoal/test/framework/labtest"
+	"shoal/test/framework/stall"
 )
 
 func TestLabReportsSilentNode(t *testing.T) {
@@ -41,13 +41,11 @@ func TestLabReportsSilentNode(t *testing.T) {
 			}
 			h[1].run(h[1].space, "ip link set wire down")
 			connect(addrs(2, 1)[0])
-			labtest.Eventually(t, 10*time.Second, "a report", func() error {
-				connect(addrs(2, 1)[1])
-				if len(h[0].fast.SilentNodes()) == 0 {
-					return context.DeadlineExceeded
+			for timeout := stall.After(10 * time.Second); len(h[0].fast.SilentNodes()) == 0; connect(addrs(2, 1)[1]) {
+				if timeout.Expired() {
+					t.Fatal("the silent node is not reported")
 				}
-				return nil
-			})
+			}
 			if got := <-h[0].fast.SilentNodes(); got != u.vtep(2) {
 				t.Errorf("%s is reported instead of %s", got, u.vtep(2))
 			}
