@@ -13,8 +13,8 @@ import (
 	"shoal/control/api"
 )
 
-// maxTasks is the most tasks that one plan changes.
-const maxTasks = 1000
+// maxTasks is the most tasks that one plan changes. It covers the tasks that one round of the leader creates.
+const maxTasks = 2500
 
 // needsAddresses reports whether Tasks has to plan the task.
 func needsAddresses(t *api.Task) bool { return t.ShouldRun() && (isNew(t) || changesNetworks(t)) }

@@ -91,6 +91,41 @@ func TestLargestService(t *testing.T) {
 	}
 }
 
+// Every round reads all tasks of a service, so the number of rounds must not grow as fast as the service.
+func TestLargeServiceGrowsInFewRounds(t *testing.T) {
+	const replicas = 8000
+	m := newModel(t, 20)
+	m.plan()
+	id, read := m.create(replicatedSpec("large", replicas)), 0
+	for round, have := 0, 0; have < replicas; round++ {
+		if err := m.s.advance(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		small := m.create(replicatedSpec(fmt.Sprint("small", round), 1))
+		if err := m.s.advance(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		read += have
+		for _, batch := range split(m.s.round(m.now)) {
+			m.commit(batch...)
+		}
+		large, others := m.view().TasksByService(id), m.view().TasksByService(small)
+		if len(large) == have || len(others) != 1 {
+			t.Fatalf("round %d created %d tasks of the large service and %d of the small service",
+				round, len(large)-have, len(others))
+		}
+		for _, task := range append(others, large...) {
+			if task.Status.State != swarm.TaskStateAssigned {
+				t.Fatalf("round %d left task %s in the state %s", round, task.ID, task.Status.State)
+			}
+		}
+		have = len(large)
+	}
+	if read > 3*replicas {
+		t.Errorf("the rounds read %d tasks to create %d", read, replicas)
+	}
+}
+
 // TestATermBeginsWithOneLook: the work of a new leader before its first plan grows with the number of objects, not with
 // the nodes times the volumes or the secrets times the volumes.
 func TestATermBeginsWithOneLook(t *testing.T) {

@@ -17,11 +17,13 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/orchestrate"
 	"shoal/control/store"
 )
 
 // maxRoundOps ends a round: once the round has that many operations, the remaining services wait for the next one.
-const maxRoundOps = 2 * maxBatchOps
+// It leaves room for other services while a large service grows.
+const maxRoundOps = orchestrate.MaxNewSlots + maxBatchOps
 
 // A planning round starts once no change has arrived for quiet, and at the latest maxDelay after the first change.
 const (

@@ -35,7 +35,7 @@ type Plan struct {
 	Ops []api.Op
 	// Wake is when the orchestrator must be called again even if nothing has changed; zero for never.
 	Wake time.Time
-	// More is set if the orchestrator stopped at MaxPlanOps. It must be called again once this plan is committed.
+	// More is set if the orchestrator stopped at its limit. It must be called again once this plan is committed.
 	More bool
 }
 

@@ -42,14 +42,20 @@ func PlanReplicated(now time.Time, v View, s *api.Service, newID func() string) 
 		slot.StopSurplus(&p, now, v, s, compared)
 		stopMisplaced(&p, now, v, s, slot, compared, newID)
 	}
-	for _, number := range FreeNumbers(slots, min(replicas-len(slots), MaxPlanOps)) {
-		if p.Full() {
-			return p
-		}
+	missing, room := replicas-len(slots), newSlotsLimit(len(slots))-len(p.Ops)
+	for _, number := range FreeNumbers(slots, min(missing, room)) {
 		p.Add(api.Create(NewTask(now, newID(), s, number, "")))
 	}
+	p.More = missing > max(room, 0)
 	return p
 }
+
+// MaxNewSlots is the limit of slots that one plan adds to a large service.
+const MaxNewSlots = 4 * MaxPlanOps
+
+// newSlotsLimit returns how many slots one plan may add. Every plan reads all tasks of the service, so a large service
+// grows in larger steps. With steps of MaxPlanOps, reading would take longer than committing the new tasks.
+func newSlotsLimit(slots int) int { return min(max(slots/2, MaxPlanOps), MaxNewSlots) }
 
 // PlanGlobal keeps one task of a global service on every eligible node. A node that is only down keeps its task, which
 // continues when the node comes back. A node that is drained, removed or does not satisfy the constraints any more

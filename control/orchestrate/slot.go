@@ -72,15 +72,14 @@ func slotOf(s *api.Service, t *api.Task) slotKey {
 	return slotKey{number: t.Slot}
 }
 
-// FreeNumbers returns the lowest numbers that no slot has, as many as count.
+// FreeNumbers returns the lowest numbers that no slot has, as many as count. The slots must be sorted by number.
 func FreeNumbers(slots []*Slot, count int) []int {
-	taken := make(map[int]bool, len(slots))
-	for _, s := range slots {
-		taken[s.Number] = true
-	}
 	var free []int
 	for n := 1; len(free) < count; n++ {
-		if !taken[n] {
+		for len(slots) > 0 && slots[0].Number < n {
+			slots = slots[1:]
+		}
+		if len(slots) == 0 || slots[0].Number > n {
 			free = append(free, n)
 		}
 	}
@@ -118,8 +117,12 @@ func (s *Slot) Current(v View, with *Comparison) []*api.Task {
 // Live returns the tasks that are meant to run and have not ended, newest first.
 func (s *Slot) Live() []*api.Task {
 	var live []*api.Task
-	for _, t := range s.Tasks {
-		if t.ShouldRun() && t.Alive() {
+	for i, t := range s.Tasks {
+		switch {
+		case !t.ShouldRun() || !t.Alive():
+		case live == nil: // most slots have one live task, and every planner calls Live for every slot
+			live = s.Tasks[i : i+1 : i+1]
+		default:
 			live = append(live, t)
 		}
 	}

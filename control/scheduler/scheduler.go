@@ -160,7 +160,7 @@ func (s *Scheduler) sorted() []*node {
 // maxTasks is the most tasks that one plan changes. If more are waiting, each group gets an equal share, at least
 // minShare.
 const (
-	maxTasks = 1000
+	maxTasks = 4000
 	minShare = 10
 )
 
