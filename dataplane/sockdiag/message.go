@@ -89,20 +89,28 @@ func list(path string, states uint32, protocols ...byte) ([]Socket, error) {
 func dump(conn *netlink.Conn, states uint32, protocols ...byte) (all []Socket, err error) {
 	for _, family := range []byte{unix.AF_INET, unix.AF_INET6} {
 		for _, protocol := range protocols {
-			r := request{Family: family, Protocol: protocol, Extensions: 1 << (tcpInfoAttribute - 1), States: states}
-			messages, failed := conn.Execute(netlink.Message{Data: encode(r), Header: netlink.Header{
-				Type: unix.SOCK_DIAG_BY_FAMILY, Flags: netlink.Request | netlink.Dump}})
-			if failed != nil {
-				err = errors.Join(err, fmt.Errorf("list sockets: %w", failed))
-			}
-			for _, m := range messages {
-				if len(m.Data) >= int(unsafe.Sizeof(answer{})) {
-					all = append(all, parse(r, m.Data))
-				}
-			}
+			sockets, failed := dumpFamily(conn, states, family, protocol)
+			all, err = append(all, sockets...), errors.Join(err, failed)
 		}
 	}
 	return all, err
+}
+
+// dumpFamily is dump for one address family and one protocol. For connected TCP sockets, the kernel walks the hash
+// table that all namespaces of the machine share.
+func dumpFamily(conn *netlink.Conn, states uint32, family, protocol byte) (sockets []Socket, err error) {
+	r := request{Family: family, Protocol: protocol, Extensions: 1 << (tcpInfoAttribute - 1), States: states}
+	messages, err := conn.Execute(netlink.Message{Data: encode(r), Header: netlink.Header{
+		Type: unix.SOCK_DIAG_BY_FAMILY, Flags: netlink.Request | netlink.Dump}})
+	if err != nil {
+		return nil, fmt.Errorf("list sockets: %w", err)
+	}
+	for _, m := range messages {
+		if len(m.Data) >= int(unsafe.Sizeof(answer{})) {
+			sockets = append(sockets, parse(r, m.Data))
+		}
+	}
+	return sockets, nil
 }
 
 // parse returns the socket in an answer to r.

@@ -139,16 +139,35 @@ func AbortTCP(path string, doomed func(Socket) bool) error {
 
 // AbortAccepted is AbortTCP for the connections to listening ports. The namespace's outbound connections stay open.
 func AbortAccepted(path string, doomed func(Socket) bool) error {
-	listeners, err := list(path, listening, unix.IPPROTO_TCP)
+	conn, err := dial(path)
+	if err == nil {
+		defer conn.Close()
+		for _, family := range []byte{unix.AF_INET, unix.AF_INET6} {
+			err = errors.Join(err, abortAccepted(conn, family, doomed))
+		}
+	}
 	if err != nil {
-		return fmt.Errorf("list tcp sockets in network namespace %q: %w", path, err)
+		return fmt.Errorf("abort connections in network namespace %q: %w", path, err)
+	}
+	return nil
+}
+
+// abortAccepted lists no connections if the family has no listener. An accepted socket has the family of its listener,
+// even if the client uses IPv4 and the listener uses IPv6.
+func abortAccepted(conn *netlink.Conn, family byte, doomed func(Socket) bool) error {
+	listeners, err := dumpFamily(conn, listening, family, unix.IPPROTO_TCP)
+	if len(listeners) == 0 {
+		return err
 	}
 	ports := map[uint16]bool{}
 	for _, s := range listeners {
 		ports[s.Local.Port()] = true
 	}
-	if len(ports) == 0 {
-		return nil
+	sockets, err := dumpFamily(conn, connected, family, unix.IPPROTO_TCP)
+	for _, s := range sockets {
+		if ports[s.Local.Port()] && doomed(s) {
+			err = errors.Join(err, destroy(conn, s))
+		}
 	}
-	return AbortTCP(path, func(s Socket) bool { return ports[s.Local.Port()] && doomed(s) })
+	return err
 }
