@@ -122,7 +122,7 @@ func TestLabLinkLocalAddresses(t *testing.T) {
 		task := b.protected()
 		task.Egress = b.restricted().Egress
 		b.apply(task)
-		_, err := b.RevokeInbound(task)
+		_, err := b.RevokeInbound(task, false)
 		must(t, err)
 		if err := established(); !wasClosed(err) {
 			t.Errorf("the open connection to the link-local address returned %v", err)
@@ -294,7 +294,8 @@ func TestLabRevoke(t *testing.T) {
 	for _, direction := range []string{"inbound", "egress"} {
 		t.Run(direction, func(t *testing.T) {
 			b := newTestbed(t)
-			policy, filtered, opposite, revoke := b.protected, b.inbound, b.outbound, b.RevokeInbound
+			policy, filtered, opposite := b.protected, b.inbound, b.outbound
+			revoke := func(task Task) ([]Denial, error) { return b.RevokeInbound(task, false) }
 			if direction == "egress" {
 				policy, filtered, opposite = b.restricted, b.outbound, b.inbound
 				revoke = func(task Task) ([]Denial, error) { return b.RevokeEgress([]Task{task}) }
@@ -332,6 +333,40 @@ func TestLabRevoke(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// The removal of a TCP rule also ends the client's pings, although no conntrack entry is deleted.
+func TestLabRevokeTCPOnly(t *testing.T) {
+	b := newTestbed(t)
+	b.apply(b.protected(anyPeer(Ports{lb.TCP, 80, 80})))
+	inbound, outbound := map[probe]func() error{}, map[probe]func() error{}
+	for _, peer := range []netip.Addr{remoteAddrs[0], remoteAddrs[3]} {
+		for _, protocol := range []lb.Protocol{lb.TCP, lb.Any} {
+			p := b.inbound(peer, protocol, 80)
+			inbound[p] = b.open(p)
+		}
+	}
+	for _, peer := range []netip.Addr{remoteAddrs[1], remoteAddrs[3]} {
+		p := b.outbound(peer, lb.Any, 0)
+		outbound[p] = b.open(p)
+	}
+	task := b.protected()
+	b.apply(task)
+	found, err := b.RevokeInbound(task, true)
+	must(t, err)
+	if len(found) != 2 {
+		t.Errorf("reported %+v, want only the two TCP connections", found)
+	}
+	for p, use := range outbound {
+		if err := use(); err != nil {
+			t.Errorf("%s: the task's own ping failed: %v", p, err)
+		}
+	}
+	for p, use := range inbound {
+		if err := use(); !wasClosed(err) {
+			t.Errorf("%s: error %v, want it to be closed", p, err)
+		}
 	}
 }
 

@@ -16,7 +16,10 @@ import (
 
 // RevokeInbound closes the task's inbound connections that its filters do not allow, and returns them. In watch mode
 // it only returns them: the filter never sees the start of a connection that is older than its rules.
-func (d Driver) RevokeInbound(task Task) (out []Denial, err error) {
+//
+// Set tcpOnly if only TCP rules were removed. That saves a dump of the conntrack table, which takes milliseconds even
+// if the task has few flows. A running ping needs no check, because the rules apply to each of its requests.
+func (d Driver) RevokeInbound(task Task, tcpOnly bool) (out []Denial, err error) {
 	denies := func(peer, local netip.AddrPort, protocol byte) bool {
 		f := task.InboundFilter(peer.Addr(), local.Addr())
 		if f == nil || f.allows(peer.Addr(), protocol, local.Port()) {
@@ -27,6 +30,9 @@ func (d Driver) RevokeInbound(task Task) (out []Denial, err error) {
 	}
 	err = sockdiag.AbortAccepted(task.Namespace,
 		func(s sockdiag.Socket) bool { return denies(s.Peer, s.Local, unix.IPPROTO_TCP) })
+	if tcpOnly {
+		return out, err
+	}
 	// A TCP entry must stay, because it routes the reset back through the client's entry node.
 	_, flowsErr := netfilter.DeleteFlows(task.Namespace, func(flow netfilter.Flow) bool {
 		owns := func(f Filter) bool { return f.Owns(flow.Dest.Addr()) }

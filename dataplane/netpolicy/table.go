@@ -37,6 +37,9 @@ const (
 	icmpProtocolUnreachable                     = 2
 )
 
+// replyDirection is IP_CT_DIR_REPLY.
+const replyDirection = 1
+
 // tasksMap sends the packets of a restricted task to its chain. Its key is the MAC address, which also covers
 // link-local and unspecified IP source addresses.
 const tasksMap = "tasks"
@@ -66,6 +69,7 @@ func inboundTable(task Task) netfilter.Table {
 	if len(task.Inbound) == 0 {
 		return t
 	}
+	open := netfilter.ConnState(expr.CtStateBitESTABLISHED | expr.CtStateBitRELATED)
 	input := netfilter.Chain{Name: "input", Type: nftables.ChainTypeFilter, Hook: nftables.ChainHookInput,
 		Priority: inboundPriority, Rules: []netfilter.Rule{
 			rule("open TCP connections", netfilter.Proto(unix.IPPROTO_TCP), []expr.Any{
@@ -74,9 +78,11 @@ func inboundTable(task Task) netfilter.Table {
 					Mask: []byte{tcpSyn | tcpAck}, Xor: []byte{0}},
 				&expr.Cmp{Op: expr.CmpOpNeq, Register: netfilter.Reg1, Data: []byte{tcpSyn}}}, accept),
 			// Conntrack can mistake a SYN for a part of an earlier connection that used the same ports.
-			rule("replies", []expr.Any{netfilter.LoadProto(netfilter.Reg1),
-				&expr.Cmp{Op: expr.CmpOpNeq, Register: netfilter.Reg1, Data: []byte{unix.IPPROTO_TCP}}},
-				netfilter.ConnState(expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED), accept),
+			// Every rule allows pings, so an open ICMP flow would need a conntrack dump whenever a rule is removed.
+			rule("open flows", exceptProtocols(unix.IPPROTO_TCP, unix.IPPROTO_ICMP, unix.IPPROTO_ICMPV6), open, accept),
+			rule("ICMP replies", exceptProtocols(unix.IPPROTO_TCP), open, []expr.Any{
+				&expr.Ct{Key: expr.CtKeyDIRECTION, Register: netfilter.Reg1},
+				&expr.Cmp{Register: netfilter.Reg1, Data: []byte{replyDirection}}}, accept),
 			// Errors about untracked TCP connections are not "related", and path MTU discovery needs them.
 			rule("ICMP destination unreachable", icmpTypes(unix.IPPROTO_ICMP, 3, 3), accept),
 			rule("ICMP time exceeded and parameter problem", icmpTypes(unix.IPPROTO_ICMP, 11, 12), accept),
@@ -312,6 +318,14 @@ func matchPorts(p Ports) []expr.Any {
 	default:
 		compare(expr.CmpOpGte, p.First)
 		compare(expr.CmpOpLte, p.Last)
+	}
+	return match
+}
+
+func exceptProtocols(protocols ...byte) []expr.Any {
+	match := []expr.Any{netfilter.LoadProto(netfilter.Reg1)}
+	for _, p := range protocols {
+		match = append(match, &expr.Cmp{Op: expr.CmpOpNeq, Register: netfilter.Reg1, Data: []byte{p}})
 	}
 	return match
 }

@@ -28,6 +28,8 @@ type policies struct {
 	egress  map[string]*netpolicy.Filter  // by task ID
 	// recorded and revoked are the results of the next Collect and the next RevokeInbound.
 	recorded, revoked []netpolicy.Denial
+	// flowDumps counts the calls of RevokeInbound that would dump the conntrack table.
+	flowDumps int
 }
 
 // describeRules describes filters without the addresses of their peers.
@@ -73,9 +75,12 @@ func (p *policies) ApplyEgress(_ context.Context, tasks []netpolicy.Task) (newRu
 	return newRules, nil
 }
 
-func (p *policies) RevokeInbound(task netpolicy.Task) (out []netpolicy.Denial, err error) {
+func (p *policies) RevokeInbound(task netpolicy.Task, tcpOnly bool) (out []netpolicy.Denial, err error) {
 	defer p.lock()()
 	out, p.revoked = p.revoked, nil
+	if !tcpOnly {
+		p.flowDumps++
+	}
 	return out, p.call("revoke", task.Namespace)
 }
 
@@ -174,19 +179,41 @@ func TestOrderOfPolicyUpdates(t *testing.T) {
 }
 
 func TestOnlyStricterInboundRulesCheckConnections(t *testing.T) {
-	b, _ := newPolicyBed(t, "", "")
+	b, p := newPolicyBed(t, "", "")
 	b.mustAttach(t)
 	b.recordClient("c1", "api", "10.0.1.9")
 	const unchecked, checked = "inbound task-t1", "inbound task-t1, revoke task-t1"
-	for _, step := range []struct{ from, want string }{
-		{"none", checked}, {"api:80", unchecked}, {"api:81, api:80", unchecked}, {"api:81, api:82", checked},
-		{"none", checked},
+	for _, step := range []struct {
+		from, want string
+		flowDumps  int
+	}{
+		{"none", checked, 1}, {"api:80", unchecked, 0}, {"api:81, api:80", unchecked, 0},
+		{"api:81, api:82, api:53/udp", checked, 0}, {"api:53/udp", checked, 0}, {"api", checked, 1},
+		{"none", checked, 1},
 	} {
+		p.flowDumps = 0
 		b.setPolicy(step.from, "")
 		b.expectStep(t, nil, step.want)
+		if p.flowDumps != step.flowDumps {
+			t.Errorf("%q caused %d conntrack dumps, want %d", step.from, p.flowDumps, step.flowDumps)
+		}
 	}
-	if keepsClients(netpolicy.Filter{Watch: true}, netpolicy.Filter{}) {
+	if _, ok := lostRules([]netpolicy.Filter{{Watch: true}}, []netpolicy.Filter{{}}); ok {
 		t.Error("the end of watch mode does not check the connections")
+	}
+}
+
+func TestTCPChangeKeepsAFailedCheckOfAllProtocols(t *testing.T) {
+	b, p := newPolicyBed(t, "api:80, api:53/udp", "")
+	b.mustAttach(t)
+	b.setPolicy("api:80", "")
+	b.kernel.refuse["revoke task-t1"] = unix.ENOBUFS
+	b.expectStep(t, unix.ENOBUFS, "inbound task-t1, revoke task-t1")
+	b.kernel.refuse["revoke task-t1"], p.flowDumps = nil, 0
+	b.setPolicy("none", "")
+	b.expectStep(t, nil, "inbound task-t1, revoke task-t1")
+	if p.flowDumps != 1 {
+		t.Errorf("the second attempt caused %d conntrack dumps, want 1", p.flowDumps)
 	}
 }
 

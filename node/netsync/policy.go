@@ -26,7 +26,7 @@ import (
 type Policies interface {
 	ApplyInbound(ctx context.Context, task netpolicy.Task, applied *netpolicy.Task) (newRules bool, err error)
 	ApplyEgress(ctx context.Context, tasks []netpolicy.Task) (newRules []string, err error)
-	RevokeInbound(task netpolicy.Task) ([]netpolicy.Denial, error)
+	RevokeInbound(task netpolicy.Task, tcpOnly bool) ([]netpolicy.Denial, error)
 	RevokeEgress(tasks []netpolicy.Task) ([]netpolicy.Denial, error)
 	Differences(ctx context.Context, tasks []netpolicy.Task) (map[string][]string, error)
 	Collect(task netpolicy.Task) ([]netpolicy.Denial, error)
@@ -43,6 +43,7 @@ type appliedPolicies struct {
 	// egress contains the filters of the host's table by task ID. It is nil while that table is unknown.
 	egress map[string]*netpolicy.Filter
 	// revokeInbound and revokeEgress contain the tasks whose open connections are not yet checked against new rules.
+	// In revokeInbound, the value is false if only TCP connections need the check.
 	revokeInbound, revokeEgress map[string]bool
 	// repairs identifies the last change of the host's table that may have lost resolved addresses. It is a timestamp,
 	// because the DNS server compares it with the value from an earlier daemon.
@@ -93,8 +94,8 @@ func (s *Syncer) trackUDP(ctx context.Context, out plan.Output) {
 // applyInbound updates the inbound rules of all tasks.
 func (s *Syncer) applyInbound(ctx context.Context, out plan.Output, full bool) error {
 	a, sandboxes := &s.applied.policies, out.Overlay.Sandboxes
-	tasks, errs, newRules := make([]netpolicy.Task, len(sandboxes)), make([]error, len(sandboxes)),
-		make([]bool, len(sandboxes))
+	tasks, errs := make([]netpolicy.Task, len(sandboxes)), make([]error, len(sandboxes))
+	newRules, tcpOnly := make([]bool, len(sandboxes)), make([]bool, len(sandboxes))
 	var group errgroup.Group
 	group.SetLimit(policiesMax)
 	for i, sandbox := range sandboxes {
@@ -114,8 +115,11 @@ func (s *Syncer) applyInbound(ctx context.Context, out plan.Output, full bool) e
 				applied = &old
 			}
 			newRules[i], errs[i] = s.cfg.Policies.ApplyInbound(ctx, tasks[i], applied)
-			if applied != nil && slices.EqualFunc(old.Inbound, desired.Inbound, keepsClients) {
-				newRules[i] = false
+			if applied != nil {
+				lost, ok := lostRules(old.Inbound, desired.Inbound)
+				newRules[i] = newRules[i] && (!ok || len(lost) > 0)
+				tcpOnly[i] = ok &&
+					!slices.ContainsFunc(lost, func(r netpolicy.Rule) bool { return r.Protocol != lb.TCP })
 			}
 			return nil
 		})
@@ -130,22 +134,31 @@ func (s *Syncer) applyInbound(ctx context.Context, out plan.Output, full bool) e
 		}
 		a.inbound[task.Namespace] = task
 		if newRules[i] {
-			a.revokeInbound[task.ID] = true
+			a.revokeInbound[task.ID] = a.revokeInbound[task.ID] || !tcpOnly[i]
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// keepsClients reports whether an enforced inbound filter keeps all its rules and their addresses. The open connections
-// then need no check, for which the kernel walks the sockets and conntrack entries of the whole machine once per task.
-func keepsClients(before, after netpolicy.Filter) bool {
-	for _, old := range before.Rules {
-		if !slices.ContainsFunc(after.Rules, func(r netpolicy.Rule) bool { return reflect.DeepEqual(r, old) }) {
-			return false
+// lostRules returns the inbound rules that were removed or changed. Only their connections need a check, for which the
+// kernel walks the sockets and conntrack entries of the whole machine once per task. ok is false if any connection may
+// need the check, because the filters are not enforced or differ in more than their rules.
+func lostRules(before, after []netpolicy.Filter) (lost []netpolicy.Rule, ok bool) {
+	if len(before) != len(after) {
+		return nil, false
+	}
+	for i, old := range before {
+		for _, rule := range old.Rules {
+			if !slices.ContainsFunc(after[i].Rules, func(r netpolicy.Rule) bool { return reflect.DeepEqual(r, rule) }) {
+				lost = append(lost, rule)
+			}
+		}
+		old.Rules, old.Label = after[i].Rules, after[i].Label
+		if old.Watch || !reflect.DeepEqual(old, after[i]) {
+			return nil, false
 		}
 	}
-	before.Rules, before.Label = after.Rules, after.Label
-	return !after.Watch && reflect.DeepEqual(before, after)
+	return lost, true
 }
 
 // applyEgress updates the egress rules of all tasks. It runs after the DNS server has received the new names, so the
@@ -230,9 +243,9 @@ func (s *Syncer) revoke(ctx context.Context, out plan.Output) error {
 	var group errgroup.Group
 	group.SetLimit(policiesMax)
 	for _, task := range out.Policies {
-		if inbound[task.ID] && len(task.Inbound) > 0 {
+		if allProtocols, pending := inbound[task.ID]; pending && len(task.Inbound) > 0 {
 			group.Go(func() error {
-				closed, err := s.cfg.Policies.RevokeInbound(task)
+				closed, err := s.cfg.Policies.RevokeInbound(task, !allProtocols)
 				note(closed, err, a.revokeInbound, task)
 				return nil
 			})
