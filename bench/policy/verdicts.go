@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
+	"shoal/bench/harness"
 	"shoal/bench/stats"
 	"shoal/control/api"
 	"shoal/control/api/labels"
@@ -82,17 +83,17 @@ func (b *bench) changeLabels(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		var added, removed []time.Duration
+		var added, removed changeCosts
 		for range size.changes {
 			conns := make([]net.Conn, len(servers))
-			took, err := b.change(ctx, name, "client:80", servers, func(ctx context.Context, i int) (err error) {
+			err := b.change(ctx, &added, name, "client:80", servers, func(ctx context.Context, i int) (err error) {
 				conns[i], err = awaitVerdict(ctx, clients[0], servers[i], true)
 				return err
 			})
-			if added = append(added, took); err != nil {
+			if err != nil {
 				return err
 			}
-			took, err = b.change(ctx, name, "none", servers, func(ctx context.Context, i int) error {
+			err = b.change(ctx, &removed, name, "none", servers, func(ctx context.Context, i int) error {
 				_, err := conns[i].Read(make([]byte, 1))
 				if !errors.Is(err, unix.ECONNRESET) {
 					return errors.Join(errors.New("an open connection was not reset"), err)
@@ -100,34 +101,57 @@ func (b *bench) changeLabels(ctx context.Context) error {
 				_, err = awaitVerdict(ctx, clients[0], servers[i], false)
 				return errors.Join(err, conns[i].Close())
 			})
-			if removed = append(removed, took); err != nil {
+			if err != nil {
 				return err
 			}
 		}
-		fmt.Printf("label change, %d tasks on three nodes\n  added:   %s\n  removed: %s\n", size.tasks,
-			stats.Percentiles("%.2f", added), stats.Percentiles("%.2f", removed))
+		fmt.Printf("label change, %d tasks on three nodes\n  added:   %s\n  removed: %s\n", size.tasks, added, removed)
 	}
 	return nil
 }
 
-func (b *bench) change(ctx context.Context, service, value string, servers []swarm.Task,
+// changeCosts contains the duration of each change, and the CPU time that all daemons used for it.
+type changeCosts struct {
+	took  []time.Duration
+	cpuMS []float64
+}
+
+// String formats the results.
+func (c changeCosts) String() string {
+	return stats.Percentiles("%.2f", c.took) + ", daemons' CPU time " + stats.Summary("%.0f", " ms", c.cpuMS)
+}
+
+// change sets the label, waits until every server enforces it, and adds the result to costs.
+func (b *bench) change(ctx context.Context, costs *changeCosts, service, value string, servers []swarm.Task,
 	enforced func(ctx context.Context, server int) error,
-) (time.Duration, error) {
-	// The pause lets the nodes finish the previous change.
-	if err := wait.Sleep(ctx, 100*time.Millisecond); err != nil {
-		return 0, err
+) error {
+	var daemons []int
+	for _, h := range b.lab.Hosts() {
+		pid, _ := b.lab.DaemonPid(h) // CPUTime fails if the daemon does not run
+		daemons = append(daemons, pid)
+	}
+	before, err := harness.CPUTime(daemons)
+	if err != nil {
+		return err
 	}
 	began := time.Now()
 	if err := policy.SetLabels(ctx, b.lab, service, map[string]string{labels.AllowFrom: value}); err != nil {
-		return 0, err
+		return err
 	}
-	group, ctx := errgroup.WithContext(ctx)
+	group, groupCtx := errgroup.WithContext(ctx)
 	group.SetLimit(3) // more probes would take CPU time from the daemons
 	for i := range servers {
-		group.Go(func() error { return enforced(ctx, i) })
+		group.Go(func() error { return enforced(groupCtx, i) })
 	}
-	err := group.Wait()
-	return time.Since(began), err
+	if err := group.Wait(); err != nil {
+		return err
+	}
+	costs.took = append(costs.took, time.Since(began))
+	// The pause lets the nodes finish the change.
+	sleepErr := wait.Sleep(ctx, 100*time.Millisecond)
+	after, err := harness.CPUTime(daemons)
+	costs.cpuMS = append(costs.cpuMS, 1000*(after-before).Seconds())
+	return errors.Join(sleepErr, err)
 }
 
 // awaitVerdict connects until the verdict is as expected. It returns an allowed connection after one HTTP response,
