@@ -114,10 +114,27 @@ func (c *compiler) virtualIPsFor(t *api.Task) []*lb.Service {
 		return lists[0]
 	}
 	if c.joined[networks] == nil {
-		c.joined[networks] = slices.Concat(lists...)
-		slices.SortFunc(c.joined[networks], compareFrontends)
+		joined := lists[0]
+		for _, list := range lists[1:] {
+			joined = mergeSorted(joined, list, compareFrontends)
+		}
+		c.joined[networks] = joined
 	}
 	return c.joined[networks]
+}
+
+// mergeSorted returns a new sorted list with the items of two sorted lists. It runs for every change of a backend, so
+// it only searches the longer list, and does not compare each of its items.
+func mergeSorted[T any](long, short []T, compare func(a, b T) int) []T {
+	if len(long) < len(short) {
+		long, short = short, long
+	}
+	out := make([]T, 0, len(long)+len(short))
+	for _, item := range short {
+		i, _ := slices.BinarySearchFunc(long, item, compare)
+		out, long = append(append(out, long[:i]...), item), long[i:]
+	}
+	return append(out, long...)
 }
 
 func compareFrontends(a, b *lb.Service) int { return a.Frontend.Compare(b.Frontend) }

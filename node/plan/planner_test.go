@@ -279,11 +279,37 @@ func TestCompileReusesUnchangedServices(t *testing.T) {
 	}
 }
 
+func TestMergeSortedOnlySearchesTheLongerList(t *testing.T) {
+	long, short := make([]int, 10_000), []int{-1, 4, 5, 9_999, 30_000}
+	for i := range long {
+		long[i] = 2 * i
+	}
+	want := slices.Sorted(slices.Values(slices.Concat(long, short)))
+	for _, lists := range [][2][]int{{long, short}, {short, long}} {
+		comparisons := 0
+		got := mergeSorted(lists[0], lists[1], func(a, b int) int {
+			comparisons++
+			return a - b
+		})
+		if !slices.Equal(got, want) || comparisons > 20*len(short) {
+			t.Errorf("sorted = %t after %d comparisons", slices.Equal(got, want), comparisons)
+		}
+	}
+}
+
 // BenchmarkUpdate drains one task among many, and takes it back.
 func BenchmarkUpdate(b *testing.B) {
-	for _, services := range []int{10, 1000, 10000} {
-		b.Run(fmt.Sprintf("services=%d", services), func(b *testing.B) {
-			in := many(services, 5, 10)
+	for _, size := range []struct{ services, networks int }{{10, 1}, {1000, 1}, {10000, 1}, {10000, 2}} {
+		b.Run(fmt.Sprintf("services=%d,networks=%d", size.services, size.networks), func(b *testing.B) {
+			in := many(size.services, 5, 10)
+			if size.networks == 2 {
+				in.Networks = append(in.Networks, aNetwork("own", 4098, "10.200.0.0/24"))
+				for i := range 10 {
+					vip := fmt.Sprintf("10.200.0.%d/24", i+2)
+					in.Services = append(in.Services, aService(fmt.Sprint("own", i), vip, "own"))
+				}
+				in.Local = append(in.Local, localTask("both", "own", "10.200.0.99/24", "net", "10.15.0.1/12"))
+			}
 			var p Planner
 			p.Compile(in)
 			now := in.Records[7]
