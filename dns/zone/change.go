@@ -20,9 +20,9 @@ type Change struct {
 	Remove []string   `json:",omitempty"`
 }
 
-// Diff returns the changes from old to now. It matches networks by id, and services of a network by name; of
-// duplicates, the last one in a list counts. If the services of new are sorted by name, Build(old).With(Diff(old,
-// new)) answers like Build(new).
+// Diff returns the changes from old to now. It matches networks by id, and services of a network by name.
+// Services with the same name must be adjacent, and the last of them counts. If the services of now are sorted by name,
+// Build(old).With(Diff(old, now)) answers like Build(now).
 func Diff(old, now Model) []Change {
 	before, after := networks(old), networks(now)
 	var out []Change
@@ -86,7 +86,7 @@ func differing(old, now []*Service) (a, b []*Service) {
 		if old[i] == s {
 			continue
 		}
-		if old[i] == nil || s == nil || old[i].Name != s.Name || !isOnly(s, now) {
+		if old[i] == nil || s == nil || old[i].Name != s.Name || !isOnly(now, i) {
 			return old, now
 		}
 		a, b = append(a, old[i]), append(b, s)
@@ -94,9 +94,11 @@ func differing(old, now []*Service) (a, b []*Service) {
 	return a, b
 }
 
-// isOnly reports whether no other service in the list has the name.
-func isOnly(s *Service, list []*Service) bool {
-	return !slices.ContainsFunc(list, func(o *Service) bool { return o != s && o != nil && o.Name == s.Name })
+// isOnly reports whether no neighbor of a service has its name. Reading the names of all services would take longer
+// than the rest of a change.
+func isOnly(list []*Service, i int) bool {
+	s, neighbors := list[i], list[max(i-1, 0):min(i+2, len(list))]
+	return !slices.ContainsFunc(neighbors, func(o *Service) bool { return o != s && o != nil && o.Name == s.Name })
 }
 
 // With returns the zone after the changes. It shares with the old one what did not change, and costs little if few

@@ -111,6 +111,17 @@ func TestDiffTellsWhatChanged(t *testing.T) {
 	}
 }
 
+func TestDiffIgnoresAChangeOfAHiddenDuplicate(t *testing.T) {
+	last := &Service{Name: "web", VirtualIPs: addrs("10.0.1.2")}
+	model := func(hiddenIP string) Model {
+		hidden := &Service{Name: "web", VirtualIPs: addrs(hiddenIP)}
+		return Model{Networks: []Network{{ID: "n", Services: []*Service{hidden, last}}}}
+	}
+	if got := Diff(model("10.0.1.3"), model("10.0.1.4")); got != nil {
+		t.Errorf("got %+v, want no change", got)
+	}
+}
+
 // manyServices returns a network whose services have five tasks each. pattern formats a service's number as its name.
 func manyServices(services int, pattern string) Network {
 	n := Network{ID: "n", Name: "app"}
