@@ -203,6 +203,26 @@ func TestOnlyStricterInboundRulesCheckConnections(t *testing.T) {
 	}
 }
 
+// A label can change in the step that compares the task's table with the kernel.
+func TestOnlyDriftMakesAFullStepDumpFlows(t *testing.T) {
+	for flushed, want := range map[bool]int{false: 0, true: 1} {
+		b, p := newPolicyBed(t, "api:80", "")
+		b.mustAttach(t)
+		if flushed {
+			clear(p.inbound)
+		}
+		p.flowDumps, b.fullSync, b.suspects.all = 0, time.Time{}, true
+		b.setPolicy("none", "")
+		b.kernel.taken()
+		if err := b.step(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if calls := b.takeCalls("revoke"); calls != "revoke task-t1" || p.flowDumps != want {
+			t.Errorf("flushed = %t: calls %q, %d conntrack dumps, want %d", flushed, calls, p.flowDumps, want)
+		}
+	}
+}
+
 func TestTCPChangeKeepsAFailedCheckOfAllProtocols(t *testing.T) {
 	b, p := newPolicyBed(t, "api:80, api:53/udp", "")
 	b.mustAttach(t)

@@ -110,16 +110,18 @@ func (s *Syncer) applyInbound(ctx context.Context, out plan.Output, full bool) e
 		s.changed = s.changed || !same
 		ctx := s.recordRepairs(ctx, PartFirewall, sandbox.Namespace, same)
 		group.Go(func() error {
-			var applied *netpolicy.Task
-			if known && !verify {
-				applied = &old
-			}
-			newRules[i], errs[i] = s.cfg.Policies.ApplyInbound(ctx, tasks[i], applied)
-			if applied != nil {
+			if known && !same {
+				newRules[i], errs[i] = s.cfg.Policies.ApplyInbound(ctx, tasks[i], &old)
 				lost, ok := lostRules(old.Inbound, desired.Inbound)
 				newRules[i] = newRules[i] && (!ok || len(lost) > 0)
-				tcpOnly[i] = ok &&
-					!slices.ContainsFunc(lost, func(r netpolicy.Rule) bool { return r.Protocol != lb.TCP })
+				notTCP := func(r netpolicy.Rule) bool { return r.Protocol != lb.TCP }
+				tcpOnly[i] = ok && !slices.ContainsFunc(lost, notTCP)
+			}
+			// The comparison follows the change, so that only drift requires a check of all connections.
+			if !known || verify {
+				var differed bool
+				differed, errs[i] = s.cfg.Policies.ApplyInbound(ctx, tasks[i], nil)
+				newRules[i], tcpOnly[i] = newRules[i] || differed, tcpOnly[i] && !differed
 			}
 			return nil
 		})
