@@ -39,10 +39,33 @@ func TestOnlyChangedChunksAreSent(t *testing.T) {
 	must(t, writeAt(table, noise(1, 4<<20), 0))
 	c.pass(t, false)
 	must(t, writeAt(table, noise(2, 8192), 1<<20+8192), writeAt(table, []byte("appended"), 4<<20))
-	if sent := c.pass(t, true); sent != chunkBytes+int64(len("appended")) {
+	if sent := c.pass(t, true); sent != 8192+int64(len("appended")) {
 		t.Errorf("sent %d bytes", sent)
 	}
 	mustEqual(t, c.source, c.target)
+}
+
+func TestHoleReplacesTheEndOfAFile(t *testing.T) {
+	c := &copier{t: t, source: t.TempDir(), target: t.TempDir()}
+	path := filepath.Join(c.source, "file")
+	must(t, writeAt(path, noise(1, 20_000), 0))
+	c.pass(t, false)
+	must(t, os.Truncate(path, 0), os.Truncate(path, 5000))
+	c.pass(t, true)
+	mustEqual(t, c.source, c.target)
+}
+
+func TestReceiveAcceptsTheChunksOfEarlierReleases(t *testing.T) {
+	var stream bytes.Buffer
+	content, target, out := noise(1, 64<<10), t.TempDir(), newEncoder(&stream)
+	file := entry{path: "file", mode: unix.S_IFREG | 0o600, size: int64(len(content)),
+		uid: uint32(os.Getuid()), gid: uint32(os.Getgid())}
+	must(t, out.header(&header{entry: file}), out.chunk(frameData, chunk{length: file.size}))
+	_, err := out.Write(content)
+	must(t, err, out.end(), Receive(&stream, target, io.Discard, &Progress{}))
+	if got, err := os.ReadFile(filepath.Join(target, "file")); err != nil || !bytes.Equal(got, content) {
+		t.Errorf("the copy has %d bytes and differs: %v", len(got), err)
+	}
 }
 
 // Random changes between the passes: files change their type, gain and lose links and holes, and are renamed.

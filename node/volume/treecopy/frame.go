@@ -30,8 +30,10 @@ const (
 const (
 	// chunkBytes is the unit in which changes are detected. Databases change scattered pages of 8 or 16 KiB, so larger
 	// chunks would transfer much more data, and smaller chunks would make the manifest large.
-	chunkBytes  = 64 << 10
-	bufferBytes = 256 << 10
+	chunkBytes = 8 << 10
+	// chunkBytesMax is the longest chunk in a stream. Earlier releases send chunks of this size.
+	chunkBytesMax = 64 << 10
+	bufferBytes   = 256 << 10
 )
 
 // change says how a file differs from the receiver's copy.
@@ -207,9 +209,9 @@ func (d *decoder) header() *header {
 }
 
 // chunk reads the content of frameKeep or frameData, and starts the next frame. data receives the bytes of frameData,
-// and must then have chunkBytes bytes.
+// and must then have chunkBytesMax bytes.
 func (d *decoder) chunk(data []byte) (c chunk) {
-	c.offset, c.length = d.number(0, math.MaxInt64-chunkBytes), d.number(1, chunkBytes)
+	c.offset, c.length = d.number(0, math.MaxInt64-chunkBytesMax), d.number(1, chunkBytesMax)
 	d.fill(c.sum[:])
 	if d.kind == frameData {
 		d.fill(data[:c.length])

@@ -19,6 +19,10 @@ type receiver struct {
 	tree     *tree
 	progress *Progress
 	data     []byte
+	// pending contains adjacent chunks that are not written yet, starting at pendingOffset. One write for each chunk
+	// would slow down the first pass.
+	pending       []byte
+	pendingOffset int64
 }
 
 // Receive applies one pass of Send to the tree at root, and writes the manifest for the next pass. It does not sync the
@@ -29,7 +33,8 @@ func Receive(r io.Reader, root string, manifest io.Writer, progress *Progress) (
 		return err
 	}
 	defer func() { err = errors.Join(err, t.close()) }()
-	rc := receiver{newDecoder(r), newEncoder(manifest), t, progress, make([]byte, chunkBytes)}
+	rc := receiver{in: newDecoder(r), manifest: newEncoder(manifest), tree: t, progress: progress,
+		data: make([]byte, chunkBytesMax), pending: make([]byte, 0, bufferBytes)}
 	for err == nil {
 		switch rc.in.kind {
 		case frameEnd:
@@ -76,8 +81,12 @@ func (rc *receiver) receiveFile(h *header) error {
 		return err
 	}
 	end, err := rc.receiveChunks(h, f)
-	if err == nil && h.change == modified {
-		err = f.punchHole(end, h.size)
+	if err == nil {
+		err = rc.flush(f)
+	}
+	if err == nil && h.change == modified && end < h.size {
+		// The file ends with a hole. Punching the hole would leave a partial last block allocated.
+		err = f.truncate(end)
 	}
 	return f.finish(h.change == modified || end != h.size, err)
 }
@@ -97,11 +106,33 @@ func (rc *receiver) receiveChunks(h *header, f *targetFile) (end int64, err erro
 			err = f.punchHole(end, c.offset)
 		}
 		if err == nil && hasData {
-			err = f.writeAt(rc.data[:c.length], c.offset)
+			err = rc.write(f, rc.data[:c.length], c.offset)
 			rc.progress.Transferred.Add(c.length)
 		}
 		rc.progress.Checked.Add(c.length)
 		end, err = c.offset+c.length, errors.Join(err, rc.manifest.chunk(frameKeep, c))
 	}
 	return end, err
+}
+
+// write adds a chunk to the pending data.
+func (rc *receiver) write(f *targetFile, data []byte, offset int64) error {
+	if offset != rc.pendingOffset+int64(len(rc.pending)) || len(rc.pending)+len(data) > cap(rc.pending) {
+		if err := rc.flush(f); err != nil {
+			return err
+		}
+		rc.pendingOffset = offset
+	}
+	rc.pending = append(rc.pending, data...)
+	return nil
+}
+
+// flush writes the pending data.
+func (rc *receiver) flush(f *targetFile) error {
+	data, offset := rc.pending, rc.pendingOffset
+	rc.pending, rc.pendingOffset = rc.pending[:0], 0
+	if len(data) == 0 {
+		return nil
+	}
+	return f.writeAt(data, offset)
 }

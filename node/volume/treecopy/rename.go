@@ -11,10 +11,10 @@ import (
 // renamed to a later name in the same directory. The inode number only selects the old copy to compare with: the sender
 // still reads the whole file, and sends every chunk whose checksum differs.
 const (
-	renamedBytesMin = 4 * chunkBytes
+	renamedBytesMin = 256 << 10
 	// These limits bound the sender's memory. Further files and chunks are sent again.
 	renamedFilesMax  = 1024
-	renamedChunksMax = 8 << 30 / chunkBytes
+	renamedChunksMax = 2 << 30 / chunkBytes
 )
 
 // renamedFile is a file that the receiver keeps under its old path until the walk reaches the new path.

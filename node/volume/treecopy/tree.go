@@ -258,6 +258,11 @@ func (f *targetFile) punchHole(start, end int64) error {
 	return pathError("punch a hole in", f.entry.path, unix.Fallocate(f.fd, mode, start, end-start))
 }
 
+// truncate discards the data after an offset.
+func (f *targetFile) truncate(offset int64) error {
+	return pathError("truncate", f.entry.path, unix.Ftruncate(f.fd, offset))
+}
+
 // finish closes the file. If writeErr is nil, it first sets the metadata, and the size if resize is set.
 func (f *targetFile) finish(resize bool, writeErr error) error {
 	if writeErr != nil {
