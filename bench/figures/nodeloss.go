@@ -137,7 +137,8 @@ func falseFailovers(ctx context.Context, s *testbed.Testbed, entry lab.Host, rou
 	fmt.Printf("%d busy processes for %s: %d false failovers\n", busyProcesses, overload,
 		bytes.Count(after, message)-bytes.Count(before, message))
 	for i, r := range routes {
-		fmt.Printf("  %s: %d of %d requests lost\n", r.Name, len(impacts[i].During.Failures), impacts[i].During.Requests)
+		got := impacts[i].During
+		fmt.Printf("  %s: %d of %d requests lost\n", r.Name, len(got.Failures), got.Requests)
 	}
 	return nil
 }

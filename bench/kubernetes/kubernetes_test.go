@@ -39,14 +39,17 @@ func TestManifests(t *testing.T) {
 		var deployment struct {
 			Spec struct{ Template struct{ Spec map[string]any } }
 		}
-		var nodePort struct{ Spec struct{ Ports []map[string]int } }
+		var nodePort struct {
+			Spec struct{ Ports []map[string]int }
+		}
 		err = errors.Join(yaml.Unmarshal(<-manifests, &deployment), yaml.Unmarshal(<-manifests, &nodePort))
 		if err != nil {
 			t.Fatal(err)
 		}
 		pod := deployment.Spec.Template.Spec
 		container := pod["containers"].([]any)[0].(map[string]any)
-		always := []string{"automountServiceAccountToken", "dnsPolicy", "containers", "name", "image", "imagePullPolicy"}
+		always := []string{"automountServiceAccountToken", "dnsPolicy", "containers", "name", "image",
+			"imagePullPolicy"}
 		options := slices.DeleteFunc(append(slices.Sorted(maps.Keys(pod)), slices.Sorted(maps.Keys(container))...),
 			func(key string) bool { return slices.Contains(always, key) })
 		if strings.Join(options, " ") != want || container["image"] != "shoal/whoami:v2" {

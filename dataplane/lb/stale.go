@@ -69,7 +69,8 @@ func (d Desired) backendOf(f Flow) *Backend {
 }
 
 func (d Desired) service(f Frontend) *Service {
-	i, found := slices.BinarySearchFunc(d.Services, f, func(s *Service, f Frontend) int { return s.Frontend.Compare(f) })
+	i, found := slices.BinarySearchFunc(d.Services, f,
+		func(s *Service, f Frontend) int { return s.Frontend.Compare(f) })
 	if !found {
 		return nil
 	}

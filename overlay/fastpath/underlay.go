@@ -105,7 +105,7 @@ func (u *underlay) addLink(link vxlan.Underlay) bool {
 	if !link.Layer3 {
 		return true
 	}
-	at := slices.IndexFunc(u.layer3Links[:], func(index uint32) bool { return index == 0 || index == uint32(link.Link) })
+	at := slices.IndexFunc(u.layer3Links[:], func(i uint32) bool { return i == 0 || i == uint32(link.Link) })
 	if at >= 0 {
 		u.layer3Links[at] = uint32(link.Link)
 	}

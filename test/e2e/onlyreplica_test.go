@@ -142,7 +142,8 @@ func (w *world) setAvailability(nodeID string, availability swarm.NodeAvailabili
 func (w *world) updateOnlyReplica() {
 	_, err := web.Change(w.Context(), w.lab, onlyService, func(s *swarm.ServiceSpec) {
 		s.Labels = map[string]string{labels.Volume: labels.VolumeStay}
-		s.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeVolume, Source: onlyVolume, Target: "/data"}}
+		s.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{
+			{Type: mount.TypeVolume, Source: onlyVolume, Target: "/data"}}
 		s.TaskTemplate.ForceUpdate++
 	})
 	w.must(err)

@@ -50,7 +50,8 @@ func silentNode(w *world) {
 	err := prober.WaitEnded(w.Context(), noticed)
 	prober.Stop()
 	w.succeeds(w.lab.LANCommand(w.Context(), "nft", "delete table bridge silent"))
-	if got := load.Measure(prober.Samples(), time.Time{}, noticed, noticed).During; err != nil || len(got.Failures) > 0 {
+	got := load.Measure(prober.Samples(), time.Time{}, noticed, noticed).During
+	if err != nil || len(got.Failures) > 0 {
 		w.Errorf("%d of %d requests failed: %v\n%s", len(got.Failures), got.Requests, err,
 			load.Details(got.Failures, noticed))
 	}
