@@ -39,7 +39,8 @@ func (p tcxAttachment) present() bool {
 	return tcx != nil && tcx.Ifindex != 0
 }
 
-func (p tcxAttachment) remove() error { return errors.Join(p.Close(), removePin(p.pin)) }
+// remove detaches explicitly, because any other file descriptor of the link would keep the program attached.
+func (p tcxAttachment) remove() error { return errors.Join(p.Detach(), p.Close(), removePin(p.pin)) }
 
 // filterAttachment is a tc filter, for older kernels. The filter itself keeps the program attached.
 type filterAttachment struct {
