@@ -8,11 +8,13 @@ import (
 	"net"
 	"net/netip"
 	"os/exec"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
 	"testing"
 
+	ebpflink "github.com/cilium/ebpf/link"
 	"golang.org/x/sys/unix"
 
 	"shoal/control/api"
@@ -122,6 +124,19 @@ func emitFrom(tasks map[string]task, hosts ...lab.Host) {
 	}
 }
 
+// detachTaskPrograms moves the tasks' frames to the VXLAN device, which follows the host's routes, unlike eBPF.
+func (c *cluster) detachTaskPrograms(hosts ...lab.Host) {
+	for _, h := range hosts {
+		pins, err := filepath.Glob(filepath.Join(h.Dir, "exec", "fastpath", "*", "from_task_*"))
+		c.must(err)
+		for _, pin := range pins {
+			l, err := ebpflink.LoadPinnedLink(pin, nil)
+			c.must(err)
+			c.must(l.Detach(), l.Close())
+		}
+	}
+}
+
 // survivesDamage damages the tunnel of an ordinary node and of a tunnel node while their daemons are down.
 func (c *cluster) survivesDamage(ordinary, tunneled lab.Host) {
 	const (
@@ -135,6 +150,8 @@ func (c *cluster) survivesDamage(ordinary, tunneled lab.Host) {
 		c.eventually("traffic without the daemons", c.reaches(ordinary, tunneled, tasks))
 		c.sh(ordinary, damage)
 		c.sh(tunneled, damage)
+		emitFrom(tasks, ordinary, tunneled)
+		c.detachTaskPrograms(ordinary, tunneled)
 		emitFrom(tasks, ordinary, tunneled)
 		c.must(c.lab.Heal(c.Context()))
 		c.allPairs()
