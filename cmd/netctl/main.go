@@ -23,7 +23,6 @@ import (
 	"github.com/docker/cli/cli/command/network"
 	"github.com/docker/cli/cli/command/node"
 	"github.com/docker/cli/cli/command/secret"
-	"github.com/docker/cli/cli/command/service"
 	"github.com/docker/cli/cli/command/stack"
 	"github.com/docker/cli/cli/command/swarm"
 	"github.com/docker/cli/cli/command/system"
@@ -189,10 +188,10 @@ or a context selects another daemon.`,
 	}
 }
 
-// dockerCommands returns the unmodified commands of docker/cli.
+// dockerCommands returns the commands of docker/cli, with their original flags and help.
 func dockerCommands(docker command.Cli) []*cobra.Command {
 	return []*cobra.Command{
-		swarm.NewSwarmCommand(docker), node.NewNodeCommand(docker), service.NewServiceCommand(docker),
+		swarm.NewSwarmCommand(docker), node.NewNodeCommand(docker), serviceCommand(docker),
 		stack.NewStackCommand(docker), network.NewNetworkCommand(docker), volume.NewVolumeCommand(docker),
 		secret.NewSecretCommand(docker), config.NewConfigCommand(docker),
 		container.NewContainerCommand(docker), container.NewPsCommand(docker), container.NewRunCommand(docker),

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"path"
@@ -20,13 +21,19 @@ type daemon struct {
 	status  int
 	answer  string
 	asked   string
+	body    string
 	answers map[string]string // by the last part of the path
 	// statuses overrides status, by the last part of the path.
 	statuses map[string]int
 }
 
 func (d *daemon) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	d.asked = r.URL.RequestURI()
+	body, err := io.ReadAll(r.Body)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	d.asked, d.body = r.URL.RequestURI(), string(body)
 	w.WriteHeader(cmp.Or(d.statuses[path.Base(r.URL.Path)], d.status))
 	if answer, known := d.answers[path.Base(r.URL.Path)]; known {
 		fmt.Fprint(w, answer)
