@@ -134,6 +134,12 @@ func (c *cluster) detachTaskPrograms(hosts ...lab.Host) {
 			c.must(err)
 			c.must(l.Detach(), l.Close())
 		}
+		if len(pins) == 0 { // before Linux 6.6, the eBPF programs are tc filters
+			c.sh(h, `for ns in `+h.Dir+`/exec/netns/net-*; do
+				nsenter --net=$ns tc qdisc show | awk '$2 == "clsact" && $5 ~ /^sv/ {print "qdisc del dev", $5, $2}' |
+					nsenter --net=$ns tc -batch -
+			done`)
+		}
 	}
 }
 
