@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"os"
+	"slices"
 	"sync"
 
 	"shoal/control/api"
@@ -13,6 +15,7 @@ import (
 	"shoal/node/containers"
 	"shoal/node/netsync"
 	"shoal/node/netview"
+	"shoal/node/plan"
 	"shoal/node/runtime"
 	"shoal/overlay/endpoint"
 	"shoal/overlay/gossip"
@@ -49,7 +52,8 @@ func (d *Daemon) node() (*running, error) {
 	}
 	suspended := member || excluded != nil
 	if suspended {
-		if err := d.checkNoClusterContainers(cmp.Or(excluded, errNoAssignment)); err != nil {
+		why := cmp.Or(excluded, errNoAssignment)
+		if err := cmp.Or(d.checkNoClusterContainers(why), d.checkNoIngressPorts(why)); err != nil {
 			return nil, err
 		}
 		// A syncer without the cluster's state removes the firewall rules for floating addresses.
@@ -86,6 +90,20 @@ func (d *Daemon) checkNoClusterContainers(why error) error {
 				"cannot start containers while swarm tasks are running and this node's swarm membership is inactive: "+
 					"%w", why)
 		}
+	}
+	return nil
+}
+
+// checkNoIngressPorts returns an error if the kernel still forwards a port of the routing mesh or the HTTP proxy. A
+// node serves these ports even without tasks, and a syncer without the cluster's state would remove them.
+func (d *Daemon) checkNoIngressPorts(why error) error {
+	mappings, err := d.host.Firewall.PortMappings(d.base, "")
+	if err != nil {
+		return fmt.Errorf("read the published ports: %w", err)
+	}
+	if slices.ContainsFunc(mappings, plan.ForwardsToIngress) {
+		return api.Errorf(api.Unavailable, "cannot start containers while this node serves the swarm's published "+
+			"ports and its swarm membership is inactive: %w", why)
 	}
 	return nil
 }

@@ -326,6 +326,12 @@ func (c *compiler) meshPortMappings() (out []hostfirewall.PortMapping) {
 	return out
 }
 
+// ForwardsToIngress reports whether a port mapping of the host belongs to the routing mesh or to the HTTP proxy.
+func ForwardsToIngress(m hostfirewall.PortMapping) bool {
+	to := m.To.Addr()
+	return to == meshPeer.Addr() || to == meshPeer6.Addr() || FrontendVRID(to) != 0
+}
+
 func (c *compiler) hostFirewall() hostfirewall.Firewall {
 	t := hostfirewall.Firewall{PortMappings: c.meshPortMappings()}
 	t.PortMappings, t.LoopbackSNAT = append(t.PortMappings, c.proxyPortMappings()...), c.proxyLoopbackSNAT()

@@ -42,7 +42,8 @@ func (o operator) command(program string, args ...string) *exec.Cmd {
 func (o operator) try(line string) (string, error) {
 	began := time.Now()
 	out, err := o.command(labtest.Program(o.t, "netctl"), strings.Fields(line)...).CombinedOutput()
-	o.t.Logf("$ netctl %s  # %s\n%s", line, time.Since(began).Round(time.Second), out)
+	o.t.Logf("$ netctl %s  # at %s, for %s\n%s", line, began.Format(time.StampMilli),
+		time.Since(began).Round(time.Second), out)
 	return string(out), err
 }
 

@@ -54,12 +54,14 @@ func TestLabUpgradeAndRollBack(t *testing.T) {
 	// The old release must be able to read what the new release stores.
 	o.succeeds("service update -q --force --update-parallelism 0 --update-order start-first --update-monitor 1s "+
 		"--mount-add source=data,target=/data web", "")
-	o.succeeds("run -d --name single -v single:/data shoal/whoami", "")
+	// The container runs on the worker. On a locked manager without tasks, it would make the old release close the
+	// published ports.
+	worker := o.Hosts[3]
+	o.on(worker, "netctl run -d --name single -v single:/data shoal/whoami")
 
 	o.succeeds(upgrade+" --rollback", "rolled back")
 	allRun(old)
-	o.succeeds("ps --filter name=single", "Up ")
-	o.succeeds("volume inspect single", "_data")
+	o.on(worker, "netctl ps --filter name=single | grep 'Up ' && netctl volume inspect single | grep _data")
 
 	o.succeeds(upgrade+from(current), "--finish")
 	o.succeeds("upgrade --finish", "finished")
