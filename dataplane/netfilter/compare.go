@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"reflect"
 	"slices"
 
 	"github.com/google/nftables"
@@ -180,6 +181,9 @@ func sameHook(a, b Chain) bool {
 
 // compareRules returns the changes that the rules of a chain need.
 func (l Layout) compareRules(want, have Chain) (changes []string) {
+	if reflect.DeepEqual(want.Rules, have.Rules) { // much cheaper than encoding the rules of two desired states
+		return nil
+	}
 	wanted, had := l.withUserData(want.Rules), l.withUserData(have.Rules)
 	same := func(w, h comparedRule) bool {
 		return bytes.Equal(w.data, h.data) &&

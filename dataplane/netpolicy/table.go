@@ -92,7 +92,10 @@ func inboundTable(task Task) netfilter.Table {
 	for i := range task.Inbound {
 		f := &task.Inbound[i]
 		c := chainOf(task, f)
-		c.addTo(&t)
+		// A change rewrites a whole chain in every task. The deny rules are the largest part, and rarely change.
+		deny := netfilter.Chain{Name: "deny_" + f.Interface, Rules: c.denyRules(&t)}
+		t.Chains = append(t.Chains, deny)
+		c.addTo(&t, rule("other clients", []expr.Any{&expr.Verdict{Kind: expr.VerdictGoto, Chain: deny.Name}}))
 		input.Rules = append(input.Rules, rule("clients on "+f.Interface,
 			netfilter.Interface(expr.MetaKeyIIFNAME, expr.CmpOpEq, f.Interface),
 			[]expr.Any{&expr.Verdict{Kind: expr.VerdictGoto, Chain: c.name}}))
@@ -113,7 +116,7 @@ func egressTable(bridge string, tasks []Task) (netfilter.Table, error) {
 			return t, fmt.Errorf("task %s: %w", task.ID, err)
 		}
 		c := chainOf(task, task.Egress)
-		c.addTo(&t)
+		c.addTo(&t, c.denyRules(&t)...)
 		t.Elements[tasksMap] = append(t.Elements[tasksMap],
 			nftables.SetElement{Key: mac, VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: c.name}})
 	}
@@ -181,7 +184,8 @@ func (c chain) loadPeer(f netfilter.Family) expr.Any {
 	return f.LoadSource(netfilter.Reg1)
 }
 
-func (c chain) addTo(t *netfilter.Table) {
+// addTo adds the chain and the sets of its peers. The rules in otherwise handle the packets that it does not allow.
+func (c chain) addTo(t *netfilter.Table, otherwise ...netfilter.Rule) {
 	var rules, pings []netfilter.Rule
 	if c.egress {
 		// The host would forward a solicitation that has a routable destination.
@@ -209,7 +213,7 @@ func (c chain) addTo(t *netfilter.Table) {
 		}
 	}
 	rules = append(rules, pings...)
-	t.Chains = append(t.Chains, netfilter.Chain{Name: c.name, Rules: append(rules, c.denyRules(t)...)})
+	t.Chains = append(t.Chains, netfilter.Chain{Name: c.name, Rules: append(rules, otherwise...)})
 }
 
 func (c chain) addSet(t *netfilter.Table, r Rule, f netfilter.Family) {
