@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"testing"
 
-	"shoal/test/framework/lab"
 	"shoal/test/framework/need"
 )
 
@@ -65,7 +64,7 @@ func TestRelease(t *testing.T) {
 // TestPackageInImage installs, upgrades and removes the package in a copy of this machine in which no systemd runs,
 // as those do who make images, and with nobody to answer dpkg's questions.
 func TestPackageInImage(t *testing.T) {
-	cmd := exec.Command("unshare", "--mount", "sh", "-euxc", lab.ReleaseDisks+". packaging/testdata/image")
+	cmd := exec.Command("unshare", "--mount", "sh", "-euxc", ". packaging/testdata/image")
 	cmd.Dir = newTree(t)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("%v; the last command that is shown has failed:\n%s", err, out)
@@ -85,7 +84,7 @@ mkdir "$cgroup"
 	--fork --kill-child sh -euxc "$1"' "$cgroup" "$0") && result=0 || result=$?
 find "$cgroup" -depth -type d -exec rmdir {} +
 exit $result`
-	cmd := exec.Command("sh", "-eu", "-c", enter, lab.ReleaseDisks+". packaging/testdata/systemd")
+	cmd := exec.Command("sh", "-eu", "-c", enter, ". packaging/testdata/systemd")
 	cmd.Dir = tree
 	if out, err := cmd.CombinedOutput(); err != nil {
 		steps, _ := os.ReadFile(filepath.Join(tree, "log"))

@@ -118,12 +118,13 @@ func (l *Lab) removeDisk(ctx context.Context, h Host) error {
 		if err != nil {
 			return err
 		}
-		return unused(h.image())
+		// Every mount namespace that is newer than the mount has a copy of it, such as that of another test. The kernel
+		// removes these copies together with the mount point.
+		return errors.Join(os.RemoveAll(h.State), unused(h.image()))
 	})
 }
 
-// unused returns an error while the kernel has the image open. A container that is just starting may have a copy of
-// the mount for a moment, and the next mount would then be the stopped disk.
+// unused returns an error while the kernel has the image open. The next mount would then be the stopped disk.
 func unused(image string) error {
 	files, err := filepath.Glob("/sys/block/loop*/loop/backing_file")
 	if err != nil {
@@ -136,7 +137,3 @@ func unused(image string) error {
 	}
 	return nil
 }
-
-// ReleaseDisks is the first line of a script that runs in a new mount namespace. That namespace has a copy of each disk
-// that another test has mounted, and a power cut cannot remove a disk until all copies are gone.
-const ReleaseDisks = `findmnt -rno TARGET | grep '/h[0-9]*/disk$' | xargs -r umount --lazy || true` + "\n"

@@ -20,6 +20,11 @@ import (
 // newLab creates a lab without daemons that can coexist with other labs.
 func newLab(t *testing.T) *Lab {
 	t.Helper()
+	return newLabWithDisks(t, "")
+}
+
+func newLabWithDisks(t *testing.T, disk string) *Lab {
+	t.Helper()
 	var missing error
 	if os.Getuid() != 0 {
 		missing = fmt.Errorf("not root")
@@ -27,7 +32,7 @@ func newLab(t *testing.T) *Lab {
 	need.Feature(t, "root", missing)
 	_, missing = exec.LookPath("containerd")
 	need.Feature(t, "containerd", missing)
-	l, err := New(Config{Hosts: 2, Dir: "/run/shoal-labtest", Prefix: "benchlab", Subnet: "10.78.0.0/24"})
+	l, err := New(Config{Hosts: 2, Dir: "/run/shoal-labtest", Prefix: "benchlab", Subnet: "10.78.0.0/24", Disk: disk})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -16,7 +16,7 @@ import (
 )
 
 // startDockerd runs in the host's network, with processes and mounts of its own.
-const startDockerd = lab.ReleaseDisks + `mount -t tmpfs none /run; cp -a /etc $DIR/etc; mount --bind $DIR/etc /etc
+const startDockerd = `mount -t tmpfs none /run; cp -a /etc $DIR/etc; mount --bind $DIR/etc /etc
 exec dockerd --data-root $DIR/docker -H unix://$DIR/d.sock $STORE_FLAG --userland-proxy=false`
 
 // prelude defines the commands of the test: d asks dockerd, and s Shoal.

@@ -4,7 +4,6 @@ package ports
 
 import (
 	"bufio"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,7 +11,6 @@ import (
 	"strings"
 	"testing"
 
-	"shoal/test/framework/lab"
 	"shoal/test/framework/labtest"
 	"shoal/test/framework/need"
 )
@@ -104,8 +102,6 @@ func (n node) shell(dir string, args ...string) (run func(commands string)) {
 	n.must(cmd.Start())
 	n.Cleanup(func() { in.Close(); _ = cmd.Wait() }) // a failure has been reported by then
 	done := bufio.NewScanner(out)
-	_, err = io.WriteString(in, lab.ReleaseDisks)
-	n.must(err)
 	run = func(commands string) {
 		n.Helper()
 		_, err := in.Write([]byte("{ " + commands + "\n} >>$1/output 2>&1 </dev/null; echo\n"))

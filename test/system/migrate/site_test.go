@@ -98,7 +98,7 @@ func newSite(t *testing.T, workers ...string) site {
 func (s site) background(h lab.Host, commands string) {
 	cmd := exec.Command("nsenter", "--net=/run/netns/"+h.Namespace, "unshare", "--uts", "--pid", "--kill-child",
 		"--mount-proc", "timeout", fmt.Sprint(labtest.Within(30*time.Minute).Seconds()), "sh", "-ec",
-		lab.ReleaseDisks+commands)
+		commands)
 	cmd.Env = append([]string{"HOST=" + h.Name}, s.env...)
 	if err := cmd.Start(); err != nil {
 		s.Fatal(err)
