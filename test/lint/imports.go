@@ -102,7 +102,6 @@ var allowedDirs = map[string][]string{
 	"cmd":       {"cmd", "node", "control", "overlay", "dataplane"},
 	"bench":     {"bench", "test", "node", "control", "overlay", "dataplane", "dns"},
 	"test":      {"test", "node", "control", "overlay", "dataplane", "dns"},
-	"packaging": {"test"},
 }
 
 // banned lists the modules that Shoal replaces, by path prefix.
