@@ -57,7 +57,10 @@ func TestLabUpgradeAndRollBack(t *testing.T) {
 	// The container runs on the worker. On a locked manager without tasks, it would make the old release close the
 	// published ports.
 	worker := o.Hosts[3]
-	o.on(worker, "netctl run -d --name single -v single:/data shoal/whoami")
+	if err := o.Copy(t.Context(), worker, labtest.Program(t, "whoami.tar"), "/tmp/whoami.tar"); err != nil {
+		t.Fatal(err)
+	}
+	o.on(worker, "netctl load -i /tmp/whoami.tar && netctl run -d --name single -v single:/data shoal/whoami")
 
 	o.succeeds(upgrade+" --rollback", "rolled back")
 	allRun(old)
