@@ -210,6 +210,8 @@ func TestLabIgnoresFloatingAddressRenewals(t *testing.T) {
 		ip addr replace fd00:1::80/128 dev eth0 valid_lft 3 preferred_lft 0 nodad noprefixroute`
 	ns := newNamespace(t)
 	run(t, ns, "ip link add eth0 type veth peer name port0\n"+renew)
+	// The kernel adds and announces the local route of a new IPv6 address in the background.
+	run(t, ns, "timeout 60 sh -ec 'until ip -6 route show table all | grep -q fd00:1::80; do "+renew+"; done'")
 	var m nsmonitor.Monitor
 	defer m.Close()
 	watched := map[string][]string{ns: nil}
