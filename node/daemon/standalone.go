@@ -19,6 +19,7 @@ import (
 	"shoal/node/runtime"
 	"shoal/overlay/endpoint"
 	"shoal/overlay/gossip"
+	"shoal/overlay/netns"
 )
 
 // A node has one agent and one syncer at a time. A member of a cluster runs them with gossip and assignments. Outside a
@@ -97,6 +98,10 @@ func (d *Daemon) checkNoClusterContainers(why error) error {
 // checkNoIngressPorts returns an error if the kernel still forwards a port of the routing mesh or the HTTP proxy. A
 // node serves these ports even without tasks, and a syncer without the cluster's state would remove them.
 func (d *Daemon) checkNoIngressPorts(why error) error {
+	namespaces, err := netns.List(d.self().NamespaceDir)
+	if len(namespaces) == 0 { // after a reboot, the mappings of a saved ruleset lead nowhere
+		return err
+	}
 	mappings, err := d.host.Firewall.PortMappings(d.base, "")
 	if err != nil {
 		return fmt.Errorf("read the published ports: %w", err)

@@ -94,6 +94,7 @@ func TestResumeFails(t *testing.T) {
 
 	t.Log("the fixed address is gone after a reboot")
 	w.must(l.PowerCut(t.Context(), h))
+	w.must(l.ClearKernel(t.Context(), h))
 	w.setAddress(&h, netip.MustParseAddr("10.86.23.11"))
 	w.must(l.Plug(t.Context(), h))
 	w.must(l.StartDaemon(t.Context(), h))
@@ -103,8 +104,14 @@ func TestResumeFails(t *testing.T) {
 		swarm.InitRequest{ListenAddr: "0.0.0.0:2377", AdvertiseAddr: "eth0", ForceNewCluster: true}, nil))
 	serves(8311, 8312)
 
-	t.Log("another process has the gossip port after a reboot")
+	t.Log("another process has the gossip port after a reboot, which restores saved port mappings")
+	saved, err := h.Command(t.Context(), "nft", "list map inet shoal_nat forward4").Output()
+	w.must(err)
 	w.must(l.PowerCut(t.Context(), h))
+	w.must(l.ClearKernel(t.Context(), h))
+	restore := h.Command(t.Context(), "nft", "-f", "-")
+	restore.Stdin = strings.NewReader(string(saved))
+	w.succeeds(restore)
 	var taken net.Listener
 	w.must(netns.Do(hostSpace(h), func() (err error) {
 		taken, err = net.Listen("tcp4", ":7946")
