@@ -28,6 +28,8 @@ const (
 	// commitTimeout bounds one report. The leader answers once the report is committed, which takes long while there
 	// are very many reports. Heartbeats show whether the leader is alive.
 	commitTimeout = 10 * time.Second
+	// removalTimeout bounds a removed node's wait for its last assignment, which taskMessageRate may delay.
+	removalTimeout = 10 * time.Second
 	// reportPause is the pause before a report is repeated that the leader could not accept.
 	reportPause = 200 * time.Millisecond
 )
@@ -186,10 +188,19 @@ func (c *Client) serveSession(
 	defer context.AfterFunc(inner, cancel)() // ends the stream when sending heartbeats or reports fails
 	raised, periods := make(chan struct{}, 1), make(chan time.Duration, 1)
 	onAssignment = watchPeriod(onAssignment, periods)
-	group.Go(func() error { return c.sendHeartbeats(inner, addr, period, periods, source) })
-	group.Go(func() error { return c.sendReports(inner, addr, period, source, raised) })
+	group.Go(func() error { return awaitRemoval(inner, c.sendHeartbeats(inner, addr, period, periods, source)) })
+	group.Go(func() error { return awaitRemoval(inner, c.sendReports(inner, addr, period, source, raised)) })
 	group.Go(func() error { return c.receive(stream, first, watchVersion(onAssignment, raised)) })
 	return true, group.Wait()
+}
+
+// awaitRemoval returns the error of a heartbeat or report. If the leader no longer knows the node, it first waits for
+// the session to end. The session's last assignment deletes the node's tasks, and no later session would deliver it.
+func awaitRemoval(session context.Context, err error) error {
+	if api.KindOf(err) != api.NotFound {
+		return err
+	}
+	return errors.Join(err, wait.Sleep(session, removalTimeout))
 }
 
 // open requests a session. The leader sends its first message at once, so open gives up after openTimeout.
