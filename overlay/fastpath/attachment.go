@@ -47,20 +47,21 @@ type filterAttachment struct {
 	links     Links
 	namespace string
 	index     int
+	egress    bool
 	pin       string // "" for Shoal's own links, whose filters are deleted with them
 }
 
 func (p filterAttachment) Update(program *ebpf.Program) error {
-	return p.links.SetProgram(p.namespace, p.index, program.FD())
+	return p.links.SetProgram(p.namespace, p.index, p.egress, program.FD())
 }
 
 func (p filterAttachment) present() bool {
-	id, err := p.links.Program(p.namespace, p.index)
+	id, err := p.links.Program(p.namespace, p.index, p.egress)
 	return err == nil && id != 0 && (p.pin == "" || exists(p.pin))
 }
 
 func (p filterAttachment) remove() error {
-	err := p.links.SetProgram(p.namespace, p.index, -1)
+	err := p.links.SetProgram(p.namespace, p.index, p.egress, -1)
 	if p.pin != "" {
 		err = errors.Join(err, removePin(p.pin))
 	}
@@ -75,9 +76,13 @@ func (dp *Datapath) attachNew(h hook, p *ebpf.Program) (_ attachment, change str
 	pin := filepath.Join(dp.dir(), h.pinName())
 	change = "fast path: attach " + h.pinName()
 	if dp.tcx {
+		direction := ebpf.AttachTCXIngress
+		if h.isEgress() {
+			direction = ebpf.AttachTCXEgress
+		}
 		var l link.Link
 		err := dp.inNamespace(h.namespace, func() (err error) {
-			l, err = link.AttachTCX(link.TCXOptions{Interface: h.index, Program: p, Attach: ebpf.AttachTCXIngress})
+			l, err = link.AttachTCX(link.TCXOptions{Interface: h.index, Program: p, Attach: direction})
 			return err
 		})
 		if err != nil {
@@ -88,7 +93,7 @@ func (dp *Datapath) attachNew(h hook, p *ebpf.Program) (_ attachment, change str
 		}
 		return tcxAttachment{l, pin}, change, nil
 	}
-	f := filterAttachment{links: dp.cfg.Links, namespace: h.namespace, index: h.index}
+	f := filterAttachment{links: dp.cfg.Links, namespace: h.namespace, index: h.index, egress: h.isEgress()}
 	if h.program == fromWire {
 		f.pin = pin
 		if err := dp.pinNICFilter(p, pin); err != nil {
@@ -121,7 +126,7 @@ func (dp *Datapath) findAttachment(pin string) attachment {
 	}
 	name, number, _ := strings.Cut(filepath.Base(pin), "_host_")
 	if index, err := strconv.Atoi(number); err == nil && name == fromWire {
-		return filterAttachment{dp.cfg.Links, "", index, pin}
+		return filterAttachment{links: dp.cfg.Links, index: index, pin: pin}
 	}
 	return nil
 }

@@ -31,7 +31,7 @@ func TestLabVerifierAcceptsConntrackCode(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer dp.Close()
-	for _, name := range []string{fromTask, fromGateway, fromBridge, toTask, fromWire, toWire} {
+	for _, name := range []string{fromTask, fromGateway, fromBridge, toBridge, toTask, fromWire, toWire} {
 		// The verifier checks only the code for the underlay's address family.
 		for _, self := range []netip.Addr{netip.MustParseAddr("10.77.8.1"), netip.MustParseAddr("fd00:77::1")} {
 			config := programConfig{program: name, vtep: self, mesh: probeMeshConfig,

@@ -30,10 +30,10 @@ type Links interface {
 	Underlay(name string) (vxlan.Underlay, error)
 	// Encrypts reports whether an IPsec policy may apply to the host's outgoing traffic.
 	Encrypts() (bool, error)
-	// Program returns the ID of the program in Shoal's tc ingress filter on a link, or 0 if there is none.
-	Program(namespace string, link int) (id int, err error)
+	// Program returns the ID of the program in Shoal's tc ingress or egress filter on a link, or 0 if there is none.
+	Program(namespace string, link int, egress bool) (id int, err error)
 	// SetProgram atomically sets that filter's program by its file descriptor. -1 removes the filter.
-	SetProgram(namespace string, link, program int) error
+	SetProgram(namespace string, link int, egress bool, program int) error
 	// IDOf returns the ID (nsid) of another network namespace in the host's namespace.
 	IDOf(namespace string) (int, error)
 }

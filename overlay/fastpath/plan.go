@@ -36,7 +36,12 @@ type hook struct {
 
 // isPrerequisite reports whether the program must be attached before the FDB directs traffic to its network or port.
 // Such a program receives the frames from a transit veth, or the replies at the load balancer or the gateway bridge.
-func (h hook) isPrerequisite() bool { return h.program != fromTask && h.program != fromWire }
+func (h hook) isPrerequisite() bool {
+	return h.program != fromTask && h.program != fromWire && h.program != toBridge
+}
+
+// isEgress reports whether the program runs for the frames that the link sends, instead of those that it receives.
+func (h hook) isEgress() bool { return h.program == toBridge }
 
 // pinName returns the name of the pin that keeps the program attached.
 func (h hook) pinName() string {
@@ -71,7 +76,7 @@ func plan(d Desired, ifindexes linkIndexes, routes map[netip.Addr]vxlan.Underlay
 		if bridge := ifindexes[n.Namespace][vxlan.BridgeName]; n.Balancer != nil && bridge != 0 {
 			t.addMesh(n, uint32(hostTransit), d.Mesh)
 			t.addDirect(toVNI(n.VNI), d.Mesh.Direct)
-			hooks = append(hooks, hook{fromBridge, n.Namespace, bridge, &n})
+			hooks = append(hooks, hook{fromBridge, n.Namespace, bridge, &n}, hook{toBridge, n.Namespace, bridge, &n})
 		}
 	}
 	if d.onlyHostMode() {

@@ -81,7 +81,7 @@ func TestPlanOmitsIncompleteEndpoints(t *testing.T) {
 			all},
 		{"published ports", desired(func(n *vxlan.Network) { n.Balancer = &vxlan.Balancer{MAC: "02:42:a9:fe:40:01"} }),
 			linkIndexes{"": links[""], "/net-app": {vxlan.TransitLink: 4, port: 5, "br0": 6}}, routes, 2, 1, 1,
-			[]string{fromBridge, fromTask, fromWire, toTask, toWire}},
+			[]string{fromBridge, fromTask, fromWire, toBridge, toTask, toWire}},
 		{"not for this network", desired(func(n *vxlan.Network) { n.FastPath = false }), links, routes, 0, 0, 0, nil},
 		{"the address is elsewhere too", desired(func(n *vxlan.Network) { n.Peers[0].MAC = own }), links, routes,
 			1, 0, 1, []string{fromWire, toTask, toWire}},

@@ -38,7 +38,7 @@ func probe(dir string) error {
 		return err
 	}
 	defer dp.Close()
-	for _, name := range []string{fromTask, fromGateway, fromBridge, toTask, fromWire, toWire} {
+	for _, name := range []string{fromTask, fromGateway, fromBridge, toBridge, toTask, fromWire, toWire} {
 		if _, err := dp.load(programConfig{program: name}); err != nil {
 			return err
 		}

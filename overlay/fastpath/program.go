@@ -10,6 +10,7 @@ const (
 	fromTask    = "from_task"
 	fromGateway = "from_gateway"
 	fromBridge  = "from_bridge"
+	toBridge    = "to_bridge"
 	toTask      = "to_task"
 	fromWire    = "from_wire"
 	toWire      = "to_wire"

@@ -262,6 +262,7 @@ type bpfProgramSpecs struct {
 	FromGateway *ebpf.ProgramSpec `ebpf:"from_gateway"`
 	FromTask    *ebpf.ProgramSpec `ebpf:"from_task"`
 	FromWire    *ebpf.ProgramSpec `ebpf:"from_wire"`
+	ToBridge    *ebpf.ProgramSpec `ebpf:"to_bridge"`
 	ToTask      *ebpf.ProgramSpec `ebpf:"to_task"`
 	ToWire      *ebpf.ProgramSpec `ebpf:"to_wire"`
 }
@@ -438,6 +439,7 @@ type bpfPrograms struct {
 	FromGateway *ebpf.Program `ebpf:"from_gateway"`
 	FromTask    *ebpf.Program `ebpf:"from_task"`
 	FromWire    *ebpf.Program `ebpf:"from_wire"`
+	ToBridge    *ebpf.Program `ebpf:"to_bridge"`
 	ToTask      *ebpf.Program `ebpf:"to_task"`
 	ToWire      *ebpf.Program `ebpf:"to_wire"`
 }
@@ -448,6 +450,7 @@ func (p *bpfPrograms) Close() error {
 		p.FromGateway,
 		p.FromTask,
 		p.FromWire,
+		p.ToBridge,
 		p.ToTask,
 		p.ToWire,
 	)

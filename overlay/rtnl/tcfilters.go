@@ -12,14 +12,21 @@ import (
 // filterPriority is the priority of the filters that run Shoal's programs. They are found again by it.
 const filterPriority = 8300
 
-// Program returns the id of Shoal's program for the frames that arrive at a link, 0 if there is none.
-func (k *Kernel) Program(namespace string, link int) (id int, err error) {
+func filterParent(egress bool) uint32 {
+	if egress {
+		return netlink.HANDLE_MIN_EGRESS
+	}
+	return netlink.HANDLE_MIN_INGRESS
+}
+
+// Program returns the ID of Shoal's ingress or egress program on a link, or 0 if there is none.
+func (k *Kernel) Program(namespace string, link int, egress bool) (id int, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	var f netlink.BpfFilter
 	s, err := k.open(namespace)
 	if err == nil {
-		f, err = s.filter(link, netlink.HANDLE_MIN_INGRESS)
+		f, err = s.filter(link, filterParent(egress))
 	}
 	if err != nil {
 		return 0, fmt.Errorf("find the eBPF program on link %d in namespace %q: %w", link, namespace, err)
@@ -27,9 +34,9 @@ func (k *Kernel) Program(namespace string, link int) (id int, err error) {
 	return f.Id, nil
 }
 
-// SetProgram makes a program run for the frames that arrive at a link, by its file descriptor. It replaces the one
-// before in one step. Without a program (-1) it removes that, and leaves the filters of others.
-func (k *Kernel) SetProgram(namespace string, link, program int) error {
+// SetProgram atomically sets Shoal's ingress or egress program on a link, by its file descriptor. -1 removes the
+// program. Other applications' filters are not changed.
+func (k *Kernel) SetProgram(namespace string, link int, egress bool, program int) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	s, err := k.open(namespace)
@@ -38,7 +45,7 @@ func (k *Kernel) SetProgram(namespace string, link, program int) error {
 		return nil
 	}
 	if err == nil {
-		err = s.setFilter(link, netlink.HANDLE_MIN_INGRESS, program)
+		err = s.setFilter(link, filterParent(egress), program)
 	}
 	if err != nil {
 		return fmt.Errorf("attach the eBPF program to link %d in namespace %q: %w", link, namespace, err)

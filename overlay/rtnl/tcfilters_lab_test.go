@@ -34,8 +34,8 @@ func TestLabProgramsLetNamespacesGo(t *testing.T) {
 		t.Fatal(err)
 	}
 	const loopback = 1
-	_, err = k.Program(path, loopback)
-	if err := errors.Join(err, netns.Delete(path), k.SetProgram(path, loopback, -1)); err != nil {
+	_, err = k.Program(path, loopback, false)
+	if err := errors.Join(err, netns.Delete(path), k.SetProgram(path, loopback, false, -1)); err != nil {
 		t.Fatal(err)
 	}
 	if k.spaces[path] != nil {

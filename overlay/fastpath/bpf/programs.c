@@ -1,4 +1,4 @@
-// The tc programs of the eBPF datapath. All of them run at the ingress hook of an interface.
+// The tc programs of the eBPF datapath. to_bridge runs at the egress hook of an interface, and the others at ingress.
 //
 // Each overlay network has a network namespace with a bridge, a VXLAN device and a veth pair to each local task. The
 // path through these devices, and through netfilter for published ports, is the "slow path". It is always complete. A
@@ -11,6 +11,7 @@
 //	Program       Namespace  Interface
 //	from_task     network    a task's bridge port
 //	from_bridge   network    the bridge of the ingress network
+//	to_bridge     network    the bridge of the ingress network
 //	to_task       network    the transit veth
 //	to_wire       host       the transit veth
 //	from_wire     host       a NIC, or a layer 3 interface such as a WireGuard device
@@ -160,6 +161,18 @@ SEC("tc") int from_bridge(struct __sk_buff *skb)
 		return TC_ACT_UNSPEC;
 	struct fdb_entry *to = fdb_lookup(cfg_vni, eth->h_dest);
 	return to && !to->vtep && !to->task_ifindex ? bpf_redirect_peer(cfg_transit_ifindex, 0) : TC_ACT_UNSPEC;
+}
+
+// to_bridge watches the SYNs of the connections that the kernel's load balancer sets up. It changes no packet.
+SEC("tc") int to_bridge(struct __sk_buff *skb)
+{
+	struct ethhdr *eth = (void *)(long)skb->data;
+	if ((void *)(eth + 1) > (void *)(long)skb->data_end || !opens_connection(skb))
+		return TC_ACT_UNSPEC;
+	struct fdb_entry *to = fdb_lookup(cfg_vni, eth->h_dest);
+	if (to && to->vtep)
+		note_syn_to(to->vtep);
+	return TC_ACT_UNSPEC;
 }
 
 // send_encapsulated4 and send_encapsulated6 send a frame that from_task has encapsulated. They drop the packets that

@@ -62,9 +62,14 @@ static __always_inline bool is_syn(struct __sk_buff *skb, bool ipv6)
 	       (tcp[TCP_FLAGS_OFFSET] & (SYN | ACK)) == SYN;
 }
 
+static __always_inline bool opens_connection(struct __sk_buff *skb)
+{
+	return skb->protocol == ether_type(true) ? is_syn(skb, true) : is_syn(skb, false);
+}
+
 // watch_node is called for each frame to another node, before its encapsulation.
 static __always_inline void watch_node(struct __sk_buff *skb, __u32 vtep)
 {
-	if (skb->protocol == ether_type(true) ? is_syn(skb, true) : is_syn(skb, false))
+	if (opens_connection(skb))
 		note_syn_to(vtep);
 }

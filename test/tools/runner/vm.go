@@ -48,7 +48,7 @@ var machines = []machine{
 // the features.
 var moreMachines = []machine{
 	{"source", "SHOAL_LAB_BALANCER=ipvs", []selection{
-		{"./test/e2e", "^TestLab$/^(VIPSourceAddress|SourceKept|ClientsInTaskSubnets|Policy)$", ""},
+		{"./test/e2e", "^TestLab$/^(VIPSourceAddress|SourceKept|ClientsInTaskSubnets|Policy|SilentNode)$", ""},
 	}},
 	// The matrix includes SCTP only on a kernel that has it.
 	{"policy", "SHOAL_LAB_BALANCER=ipvs", []selection{
