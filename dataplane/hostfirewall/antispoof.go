@@ -65,17 +65,16 @@ func antiSpoofTable(ports []BridgePort, entryPrefix [4]byte) netfilter.Table {
 			sender(f4, arp(netfilter.Reg2, arpSenderMAC, 6), arp(netfilter.Word6, arpSenderAddr, 4)), accept)},
 		{Comment: "ICMPv6", Exprs: netfilter.Join(
 			frameIs(unix.ETH_P_IPV6), isICMPv6(expr.CmpOpEq), sender(f6, linkSource(), f6.LoadSource(netfilter.Word6)),
-			[]expr.Any{&expr.Verdict{Kind: expr.VerdictGoto, Chain: "icmpv6"}})},
+			[]expr.Any{&expr.Verdict{Kind: expr.VerdictGoto, Chain: "own_icmpv6"}})},
 		{Comment: "nothing else", Exprs: drop},
 	}}
-	icmpv6 := netfilter.Chain{Name: "icmpv6", Rules: []netfilter.Rule{
+	icmpv6 := netfilter.Chain{Name: "own_icmpv6", Rules: []netfilter.Rule{
 		{Comment: "a task is no router", Exprs: netfilter.Join(icmpv6Type(expr.CmpOpEq, routerAdvertisement), drop)},
 		{Comment: "nor does it redirect", Exprs: netfilter.Join(icmpv6Type(expr.CmpOpEq, redirectMessage), drop)},
 		{Comment: "all but neighbour advertisements", Exprs: netfilter.Join(
 			icmpv6Type(expr.CmpOpNeq, neighborAdvertisement), accept)},
-		{Comment: "advertisements of its own address", Exprs: netfilter.Join(sender(f6, linkSource(), &expr.Payload{
-			DestRegister: netfilter.Word6, Base: expr.PayloadBaseTransportHeader, Offset: ndTarget, Len: f6.Bytes}),
-			accept)},
+		{Comment: "advertisements of its own address", Exprs: netfilter.Join(
+			setSourceToTarget(), sender(f6, linkSource(), f6.LoadSource(netfilter.Word6)), accept)},
 		{Comment: "nothing else", Exprs: drop},
 	}}
 	chains := []netfilter.Chain{icmpv6}
@@ -97,6 +96,19 @@ func antiSpoofTable(ports []BridgePort, entryPrefix [4]byte) netfilter.Table {
 					&expr.Lookup{SourceRegister: netfilter.Reg1, SetName: filteredPorts},
 					&expr.Verdict{Kind: expr.VerdictGoto, Chain: own.Name}}}),
 			})}}
+}
+
+// setSourceToTarget copies the target of a neighbor advertisement to the packet's source address. Linux already sends
+// advertisements from their target. A direct lookup of the target would work in the kernel, but Debian 12's nft lists
+// that field as an integer, and then rejects its own listing.
+func setSourceToTarget() []expr.Any {
+	f := netfilter.IPv6
+	return append(frameIs(unix.ETH_P_IPV6),
+		&expr.Payload{DestRegister: netfilter.Reg1, Base: expr.PayloadBaseTransportHeader, Offset: ndTarget,
+			Len: f.Bytes},
+		&expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: netfilter.Reg1,
+			Base: expr.PayloadBaseNetworkHeader, Offset: f.Source, Len: f.Bytes,
+			CsumFlags: unix.NFT_PAYLOAD_L4CSUM_PSEUDOHDR})
 }
 
 // destinationCheck returns a chain that drops every frame except multicast address resolution, and the rule that sends

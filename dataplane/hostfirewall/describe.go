@@ -54,6 +54,8 @@ func describeElement(set string, e nftables.SetElement) string {
 				To:       target,
 				Name:     e.Comment,
 			}.String()
+		case set == rejectMap+f.Suffix && len(key) == 8:
+			return fmt.Sprintf("rejection of %d/%s at ::1", portOf(key[4:]), lb.ProtocolOf(key[0]))
 		case set == redirectMap+f.Suffix && ok && len(key) == int(f.Bytes)+8:
 			from, rest := addrOf(key[:f.Bytes]), key[f.Bytes:]
 			return fmt.Sprintf("redirect %s/%s%s to %s", netip.AddrPortFrom(from, portOf(rest[4:])),

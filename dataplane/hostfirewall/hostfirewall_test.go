@@ -77,7 +77,7 @@ func FuzzDescribe(f *testing.F) {
 	f.Add([]byte{6, 0, 0, 0, 31, 144, 0, 0}, []byte{10, 0, 0, 3, 0, 80, 0, 0}, "web")
 	f.Fuzz(func(t *testing.T, key, val []byte, comment string) {
 		for _, set := range []string{"forward4", "forward6", "redirect4", "redirect6", "links", "members4", "members6",
-			"ports", "sources4", "sources6", "other"} {
+			"ports", "sources4", "sources6", "reject6", "other"} {
 			if describeElement(set, nftables.SetElement{Key: key, Val: val, Comment: comment}) == "" {
 				t.Errorf("an element of %s has no text", set)
 			}

@@ -18,6 +18,7 @@ import (
 const (
 	forwardMap  = "forward"  // protocol . port → address . port
 	redirectMap = "redirect" // address . protocol . port → address . port
+	rejectMap   = "reject"   // protocol . port → ::1 . 0, only for IPv6
 )
 
 // guardName and allowedVTEPsName are chains of the translation table.
@@ -76,11 +77,12 @@ func natLayout(t Firewall) netfilter.Layout {
 			pre.Rules = append(pre.Rules, redirectRule(t, f))
 		}
 		pre.Rules = append(pre.Rules, forwardRule(f))
-		out.Rules = append(out.Rules, redirectRule(t, f), forwardRule(f))
-	}
-	out.Rules = append(out.Rules, loopbackRule(t))
-	if len(t.Masquerade) > 0 {
-		out.Rules = append(out.Rules, loopbackRejectRule())
+		out.Rules = append(out.Rules, redirectRule(t, f))
+		if f.Proto == netfilter.IPv6.Proto && len(t.Masquerade) > 0 {
+			l.Sets = append(l.Sets, addressMap(rejectMap+f.Suffix, f, nftables.TypeInetProto, nftables.TypeInetService))
+			out.Rules = append(out.Rules, loopbackRejectRule())
+		}
+		out.Rules = append(out.Rules, forwardRule(f))
 	}
 	l.Chains = []netfilter.Chain{pre, out, postrouting(t)}
 	if t.Ahead {
@@ -135,57 +137,31 @@ func addressMap(name string, f netfilter.Family, key ...nftables.SetDatatype) nf
 		DataType: nftables.MustConcatSetType(f.Addr, nftables.TypeInetService)}
 }
 
-// forwardRule translates packets for forwarded ports, except at ::1, which loopbackRule handles.
+// forwardRule translates packets for forwarded ports.
 func forwardRule(f netfilter.Family) netfilter.Rule {
-	var except []expr.Any
-	if f.Proto == netfilter.IPv6.Proto {
-		except = loopbackDest(expr.CmpOpNeq)
-	}
 	return netfilter.Rule{Comment: "forwarded ports, IPv" + f.Suffix, Exprs: netfilter.Join(
-		f.Is(), except, netfilter.DestinationIsLocal(),
+		f.Is(), netfilter.DestinationIsLocal(),
 		[]expr.Any{netfilter.LoadProto(netfilter.Reg1), netfilter.LoadPort(netfilter.Word1)}, dnatByMap(f, forwardMap))}
 }
 
-func loopbackDest(op expr.CmpOp) []expr.Any {
-	return []expr.Any{netfilter.IPv6.LoadDest(netfilter.Reg1),
-		&expr.Cmp{Op: op, Register: netfilter.Reg1, Data: netip.IPv6Loopback().AsSlice()}}
+// isRejectedOnLoopback reports whether the namespace cannot reach a forwarded port at ::1, because the target is behind
+// a masqueraded bridge. If bridged packets pass the packet filter, replies get their original address ::1 back before
+// the kernel handles them as packets from a network, and it accepts none from ::1. Such a connection would hang.
+func isRejectedOnLoopback(t Firewall, m PortMapping) bool {
+	return m.To.Addr().Is6() &&
+		slices.ContainsFunc(t.Masquerade, func(e Egress) bool { return e.Source.Contains(m.To.Addr()) })
 }
 
-// loopbackRule translates packets that the namespace itself sends to forwarded ports at ::1, unless the target is
-// behind a masqueraded bridge. If bridged packets pass the packet filter, replies get their original address ::1 back
-// before the kernel handles them as packets from a network, and it accepts none from ::1. Such a flow would hang, so
-// loopbackRejectRule refuses it instead.
-func loopbackRule(t Firewall) netfilter.Rule {
-	const scratch = unix.NFT_REG_3
-	f := netfilter.IPv6
-	mapped := dnatByMap(f, forwardMap)
-	exprs := netfilter.Join(f.Is(), loopbackDest(expr.CmpOpEq),
-		[]expr.Any{netfilter.LoadProto(netfilter.Reg1), netfilter.LoadPort(netfilter.Word1)}, mapped[:1])
-	for _, e := range t.Masquerade {
-		if e.Source.Addr().Is4() {
-			continue
-		}
-		bridged := f.Within(nil, e.Source)[1:]
-		bridged[0].(*expr.Bitwise).DestRegister = scratch
-		bridged[1].(*expr.Cmp).Register, bridged[1].(*expr.Cmp).Op = scratch, expr.CmpOpNeq
-		exprs = append(exprs, bridged...)
-	}
-	return netfilter.Rule{Comment: "forwarded ports at ::1", Exprs: append(exprs, mapped[1:]...)}
-}
-
-// loopbackRejectRule keeps the packets that loopbackRule skips away from the socket that Shoal holds on the port. A
-// client of localhost tries 127.0.0.1 only if ::1 refuses the connection. The rule sends the packets to port 0, on
-// which no socket can listen. A reject statement would make a UDP client's send fail with EPERM instead.
+// loopbackRejectRule rejects connections to the ports in rejectMap at ::1. A client of localhost tries 127.0.0.1 only
+// if ::1 refuses the connection. The map sends the packets to port 0, on which no socket can listen. A reject statement
+// would make a UDP client's send fail with EPERM instead.
 func loopbackRejectRule() netfilter.Rule {
 	f := netfilter.IPv6
-	mapped := dnatByMap(f, forwardMap)
-	return netfilter.Rule{Comment: "refuse other forwarded ports at ::1", Exprs: netfilter.Join(
-		f.Is(), loopbackDest(expr.CmpOpEq),
-		[]expr.Any{netfilter.LoadProto(netfilter.Reg1), netfilter.LoadPort(netfilter.Word1)}, mapped[:1],
-		[]expr.Any{
-			&expr.Immediate{Register: netfilter.Reg1, Data: netip.IPv6Loopback().AsSlice()},
-			&expr.Immediate{Register: f.Second, Data: []byte{0, 0}},
-		}, mapped[1:])}
+	return netfilter.Rule{Comment: "reject bridged ports at ::1", Exprs: netfilter.Join(f.Is(), []expr.Any{
+		f.LoadDest(netfilter.Reg1),
+		&expr.Cmp{Op: expr.CmpOpEq, Register: netfilter.Reg1, Data: netip.IPv6Loopback().AsSlice()},
+		netfilter.LoadProto(netfilter.Reg1), netfilter.LoadPort(netfilter.Word1),
+	}, dnatByMap(f, rejectMap))}
 }
 
 // redirectRule translates packets for ports at single addresses. Every node has the ports of a floating address, but
@@ -253,6 +229,9 @@ func natElements(t Firewall) map[string][]nftables.SetElement {
 			continue
 		}
 		add(forwardMap, f.To, portKey(f.Port, f.Protocol), f.Name)
+		if isRejectedOnLoopback(t, f) {
+			add(rejectMap, netip.AddrPortFrom(netip.IPv6Loopback(), 0), portKey(f.Port, f.Protocol), "")
+		}
 	}
 	for _, r := range t.Redirects {
 		add(redirectMap, r.To, addrPortKey(r.From, r.Protocol), "")

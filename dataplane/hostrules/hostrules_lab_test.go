@@ -222,6 +222,9 @@ func TestLabDefaults(t *testing.T) {
 			if listed := b.run(b.host, f.list); !strings.Contains(listed, ruleset.OwnChain) {
 				t.Errorf("the program does not show our rules:\n%s", listed)
 			}
+			if strings.HasPrefix(f.list, "nft ") {
+				b.run(b.host, f.list+" | unshare --net nft -f -") // a saved ruleset loads at boot
+			}
 			b.run(b.host, f.deny)
 			b.denies("a rule of the user")
 			b.apply("gw", "other")

@@ -14,6 +14,7 @@ import (
 
 	"shoal/dataplane/lb"
 	"shoal/dataplane/netfilter"
+	"shoal/dataplane/netfilter/netfiltertest"
 	"shoal/overlay/netns"
 	"shoal/overlay/netns/netnstest"
 )
@@ -213,6 +214,15 @@ func (b *testbed) complete() Task {
 	task := b.protected(append(sampleRules(), anyPeer(Ports{lb.SCTP, 9, 9}))...)
 	task.Egress = b.restricted(append(sampleRules(), resolved("example.com"), longest)...).Egress
 	return task
+}
+
+func TestLabSavedRuleset(t *testing.T) {
+	b := newTestbed(t)
+	b.needNFT()
+	b.apply(b.complete())
+	must(t, b.learner().Add("t1", "example.com", remoteAddrs[2:3], true))
+	b.expect(false, b.outbound(remoteAddrs[1], lb.TCP, 84))
+	must(t, netfiltertest.LoadListing(t.Context(), b.Host))
 }
 
 func TestLabApplyRepairsAndRemoves(t *testing.T) {

@@ -104,8 +104,8 @@ func TestResumeFails(t *testing.T) {
 		swarm.InitRequest{ListenAddr: "0.0.0.0:2377", AdvertiseAddr: "eth0", ForceNewCluster: true}, nil))
 	serves(8311, 8312)
 
-	t.Log("another process has the gossip port after a reboot, which restores saved port mappings")
-	saved, err := h.Command(t.Context(), "nft", "list map inet shoal_nat forward4").Output()
+	t.Log("another process has the gossip port after a reboot, which restores a saved ruleset")
+	saved, err := h.Command(t.Context(), "nft", "list ruleset").Output()
 	w.must(err)
 	w.must(l.PowerCut(t.Context(), h))
 	w.must(l.ClearKernel(t.Context(), h))

@@ -12,6 +12,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal/dataplane/netfilter/netfiltertest"
 	"shoal/test/framework/lab"
 	"shoal/test/framework/load"
 )
@@ -53,6 +54,7 @@ var settled = []invariant{
 	{"planned operations log no error", (*cluster).nothingWasLogged, false},
 	{"planned operations send no notification", (*cluster).nothingWasSent, false},
 	{"each outage is reported once and ended once", (*cluster).alertsAlternate, false},
+	{"nft accepts a host's saved ruleset", (*cluster).rulesetLoads, false},
 }
 
 // check stops at the first broken invariant. The workload's own reports take precedence, because they name the cause.
@@ -259,6 +261,14 @@ func (c *cluster) nothingWasLogged(_ context.Context, o *outcome) (err error) {
 		}
 	}
 	return err
+}
+
+// rulesetLoads checks one host per step.
+func (c *cluster) rulesetLoads(ctx context.Context, o *outcome) error {
+	if c.runsRelease() {
+		return nil
+	}
+	return netfiltertest.LoadListing(ctx, "/run/netns/"+c.Lab.Hosts()[o.Seed%Hosts].Namespace)
 }
 
 // databaseIsReachable expects the database to respond through another host while the victim's daemon is down.

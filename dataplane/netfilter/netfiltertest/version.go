@@ -1,5 +1,5 @@
 // Package netfiltertest modifies individual rules in Shoal's nftables tables, to simulate changes by a user or by
-// another version of Shoal.
+// another version of Shoal. It also checks that a ruleset can be saved as text.
 package netfiltertest
 
 import (
