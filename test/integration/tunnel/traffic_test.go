@@ -165,6 +165,7 @@ func (c *cluster) features(entry, home, remote lab.Host) {
 		data := bytes.Repeat([]byte("shoal go"), 128<<10)
 		c.netctl(home, "volume create data")
 		c.must(os.WriteFile(file(home), data, 0o644))
+		c.prints(manager, "volume ls --all-nodes", `^data\s.*`+home.Name) // nodes report their volumes asynchronously
 		c.netctl(manager, "volume move data "+remote.Name)
 		if moved, err := os.ReadFile(file(remote)); err != nil || !bytes.Equal(moved, data) {
 			c.Errorf("the moved file differs, with %d of %d bytes: %v", len(moved), len(data), err)
