@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"shoal/dataplane/hostrules"
+	"shoal/dataplane/netfilter/netfiltertest"
 	"shoal/dataplane/ruleset"
 	"shoal/overlay/netns"
 	"shoal/test/framework/need"
@@ -223,7 +224,9 @@ func TestLabDefaults(t *testing.T) {
 				t.Errorf("the program does not show our rules:\n%s", listed)
 			}
 			if strings.HasPrefix(f.list, "nft ") {
-				b.run(b.host, f.list+" | unshare --net nft -f -") // a saved ruleset loads at boot
+				if err := netfiltertest.LoadListing(t.Context(), b.host); err != nil {
+					t.Error(err)
+				}
 			}
 			b.run(b.host, f.deny)
 			b.denies("a rule of the user")

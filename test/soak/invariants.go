@@ -268,7 +268,7 @@ func (c *cluster) rulesetLoads(ctx context.Context, o *outcome) error {
 	if c.runsRelease() {
 		return nil
 	}
-	return netfiltertest.LoadListing(ctx, "/run/netns/"+c.Lab.Hosts()[o.Seed%Hosts].Namespace)
+	return netfiltertest.LoadListing(ctx, c.Lab.Hosts()[o.Seed%Hosts].NamespacePath())
 }
 
 // databaseIsReachable expects the database to respond through another host while the victim's daemon is down.
