@@ -73,8 +73,7 @@ func antiSpoofTable(ports []BridgePort, entryPrefix [4]byte) netfilter.Table {
 		{Comment: "nor does it redirect", Exprs: netfilter.Join(icmpv6Type(expr.CmpOpEq, redirectMessage), drop)},
 		{Comment: "all but neighbour advertisements", Exprs: netfilter.Join(
 			icmpv6Type(expr.CmpOpNeq, neighborAdvertisement), accept)},
-		{Comment: "advertisements of its own address", Exprs: netfilter.Join(
-			setSourceToTarget(), sender(f6, linkSource(), f6.LoadSource(netfilter.Word6)), accept)},
+		{Comment: "advertisements of its own address", Exprs: netfilter.Join(targetIsOwn(), accept)},
 		{Comment: "nothing else", Exprs: drop},
 	}}
 	chains := []netfilter.Chain{icmpv6}
@@ -98,17 +97,24 @@ func antiSpoofTable(ports []BridgePort, entryPrefix [4]byte) netfilter.Table {
 			})}}
 }
 
-// setSourceToTarget copies the target of a neighbor advertisement to the packet's source address. Linux already sends
-// advertisements from their target. A direct lookup of the target would work in the kernel, but Debian 12's nft lists
-// that field as an integer, and then rejects its own listing.
-func setSourceToTarget() []expr.Any {
+// targetIsOwn matches a neighbor advertisement whose target is an address of the incoming port. A direct lookup of the
+// target would work in the kernel, but Debian 12's nft lists that field as an integer, and then rejects its own
+// listing. The target therefore replaces the source address during the lookup. Only a match restores the source
+// address, so the caller must drop every other packet.
+func targetIsOwn() []expr.Any {
+	const saved = unix.NFT_REG_4 // the lookup's key occupies the first three registers
 	f := netfilter.IPv6
-	return append(frameIs(unix.ETH_P_IPV6),
-		&expr.Payload{DestRegister: netfilter.Reg1, Base: expr.PayloadBaseTransportHeader, Offset: ndTarget,
-			Len: f.Bytes},
-		&expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: netfilter.Reg1,
-			Base: expr.PayloadBaseNetworkHeader, Offset: f.Source, Len: f.Bytes,
-			CsumFlags: unix.NFT_PAYLOAD_L4CSUM_PSEUDOHDR})
+	setSource := func(register uint32) expr.Any {
+		return &expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: register,
+			Base: expr.PayloadBaseNetworkHeader, Offset: f.Source, Len: f.Bytes}
+	}
+	loadTarget := &expr.Payload{DestRegister: netfilter.Reg1, Base: expr.PayloadBaseTransportHeader, Offset: ndTarget,
+		Len: f.Bytes}
+	return netfilter.Join(
+		frameIs(unix.ETH_P_IPV6),
+		[]expr.Any{f.LoadSource(saved), loadTarget, setSource(netfilter.Reg1)},
+		sender(f, linkSource(), f.LoadSource(netfilter.Word6)),
+		[]expr.Any{setSource(saved)})
 }
 
 // destinationCheck returns a chain that drops every frame except multicast address resolution, and the rule that sends
