@@ -60,10 +60,8 @@ func nodeTunnelChains(l nodetunnel.Link) []netfilter.Chain {
 		})
 		// rewriteAddr on a peer corrupts the UDP checksum of a VXLAN packet whose inner checksum is offloaded. The
 		// kernel's WireGuard skips the verification, but wireguard-go does not.
-		ignoreChecksum := netfilter.Rule{Comment: "ignore the checksum of authenticated VXLAN", Exprs: append(
-			netfilter.Join(vxlan, tunnel(in)), &expr.Immediate{Register: netfilter.Reg1, Data: []byte{0, 0}},
-			&expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: netfilter.Reg1,
-				Base: expr.PayloadBaseTransportHeader, Offset: 6, Len: 2})}
+		ignoreChecksum := netfilter.Rule{Comment: "ignore the checksum of authenticated VXLAN",
+			Exprs: netfilter.Join(vxlan, tunnel(in), netfilter.ClearUDPChecksum())}
 		arriving = append(arriving, drop("unencrypted VXLAN", vxlan, other(in), netfilter.DestinationIsLocal()),
 			ignoreChecksum)
 	}

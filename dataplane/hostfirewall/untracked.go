@@ -12,6 +12,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
+	"shoal/dataplane/lb"
 	"shoal/dataplane/netfilter"
 	"shoal/dataplane/returnpath"
 )
@@ -47,7 +48,7 @@ func redirectTable(redirects []Redirect) netfilter.Table {
 			// inline but calls a function to load the EtherType.
 			return netfilter.Rule{Comment: fmt.Sprintf("%s %s/%s", comment, r.From, r.Protocol), Exprs: netfilter.Join(
 				[]expr.Any{addr, &expr.Cmp{Register: netfilter.Reg1, Data: r.From.Addr().AsSlice()}},
-				frameIs(unix.ETH_P_IP), netfilter.Proto(r.Protocol.Number()), replacePort(offset, before, after))}
+				frameIs(unix.ETH_P_IP), replacePort(r.Protocol, offset, before, after))}
 		}
 		chain.Rules = append(chain.Rules, rule("to", f.LoadDest(netfilter.Reg1), destPort, r.From.Port(), r.To.Port()),
 			rule("from", f.LoadSource(netfilter.Reg1), sourcePort, r.To.Port(), r.From.Port()))
@@ -56,16 +57,21 @@ func redirectTable(redirects []Redirect) netfilter.Table {
 	return netfilter.Table{Layout: l}
 }
 
-// replacePort matches a port at an offset of the transport header, and writes another one there. Packets on loopback
-// have no checksum yet.
-func replacePort(offset uint32, before, after uint16) []expr.Any {
-	const length, header = 2, expr.PayloadBaseTransportHeader
-	return []expr.Any{
+// replacePort matches a TCP or UDP port at an offset of the transport header, and replaces it. Most loopback packets
+// have no checksum, but the kernel computes and verifies it for TCP resets and corked datagrams.
+func replacePort(protocol lb.Protocol, offset uint32, before, after uint16) []expr.Any {
+	const length, header, tcpChecksumOffset = 2, expr.PayloadBaseTransportHeader, 16
+	write := &expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: netfilter.Reg1, Base: header,
+		Offset: offset, Len: length}
+	exprs := append(netfilter.Proto(protocol.Number()),
 		&expr.Payload{DestRegister: netfilter.Reg1, Base: header, Offset: offset, Len: length},
 		&expr.Cmp{Register: netfilter.Reg1, Data: netfilter.PortKey(before)[:length]},
-		&expr.Immediate{Register: netfilter.Reg1, Data: netfilter.PortKey(after)[:length]},
-		&expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: netfilter.Reg1, Base: header, Offset: offset,
-			Len: length, CsumFlags: unix.NFT_PAYLOAD_L4CSUM_PSEUDOHDR}}
+		&expr.Immediate{Register: netfilter.Reg1, Data: netfilter.PortKey(after)[:length]})
+	if protocol == lb.UDP { // an update would corrupt the value 0, which means that the datagram has no checksum
+		return netfilter.Join(exprs, []expr.Any{write}, netfilter.ClearUDPChecksum())
+	}
+	write.CsumType, write.CsumOffset = expr.CsumTypeInet, tcpChecksumOffset
+	return append(exprs, write)
 }
 
 // programDifferences describes what is wrong with the programs of the return path. They belong at the ReplyOnlyLink of

@@ -88,6 +88,14 @@ func LoadPort(register uint32) expr.Any {
 	return &expr.Payload{DestRegister: register, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2}
 }
 
+// ClearUDPChecksum marks a UDP datagram as having no checksum, which only IPv4 allows.
+func ClearUDPChecksum() []expr.Any {
+	const checksumOffset = 6
+	return []expr.Any{&expr.Immediate{Register: Reg1, Data: []byte{0, 0}},
+		&expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: Reg1, Base: expr.PayloadBaseTransportHeader,
+			Offset: checksumOffset, Len: 2}}
+}
+
 // Proto matches one transport protocol.
 func Proto(number byte) []expr.Any {
 	return []expr.Any{LoadProto(Reg1), &expr.Cmp{Op: expr.CmpOpEq, Register: Reg1, Data: []byte{number}}}
