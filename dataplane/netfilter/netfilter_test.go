@@ -104,3 +104,12 @@ func TestCompareElements(t *testing.T) {
 		}
 	}
 }
+
+func TestWriteRejectsChecksumFlagsWithoutType(t *testing.T) {
+	rule := Rule{Comment: "rewrite", Exprs: []expr.Any{&expr.Payload{OperationType: expr.PayloadWrite, CsumFlags: 1}}}
+	table := Table{Layout: Layout{Table: "shoal_test", Chains: []Chain{{Name: "in", Rules: []Rule{rule}}}}}
+	err := new(Conn).Write(table, Compare(Table{}, table)) // without a socket, because nothing may be sent
+	if err == nil || !strings.Contains(err.Error(), `"rewrite" has checksum flags`) {
+		t.Errorf("Write returned %v", err)
+	}
+}

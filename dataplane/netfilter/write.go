@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
 )
 
 // Write changes the kernel's table to t in one transaction, so that no packet passes without the table. d is what
@@ -14,6 +15,9 @@ import (
 func (c *Conn) Write(t Table, d Difference) error {
 	if d.Len() == 0 {
 		return nil
+	}
+	if err := checkChecksumFlags(d.filled); err != nil {
+		return fmt.Errorf("write table %s: %w", t, err)
 	}
 	if d.zones {
 		if err := c.addZoneChains(t.Layout); err != nil {
@@ -25,6 +29,22 @@ func (c *Conn) Write(t Table, d Difference) error {
 	}
 	if err := c.Flush(); err != nil {
 		return fmt.Errorf("write table %s: %w", t, err)
+	}
+	return nil
+}
+
+// checkChecksumFlags rejects a rule whose checksum flags the nftables library would silently omit.
+func checkChecksumFlags(chains []Chain) error {
+	omitted := func(e expr.Any) bool {
+		p, ok := e.(*expr.Payload)
+		return ok && p.CsumFlags != 0 && p.CsumType == expr.CsumTypeNone
+	}
+	for _, ch := range chains {
+		for _, r := range ch.Rules {
+			if slices.ContainsFunc(r.Exprs, omitted) {
+				return fmt.Errorf("rule %q has checksum flags but no checksum type", r.Comment)
+			}
+		}
 	}
 	return nil
 }
