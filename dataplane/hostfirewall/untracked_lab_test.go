@@ -54,12 +54,9 @@ func exchangeDatagram(t *testing.T, namespace string, to netip.AddrPort, prepare
 	}
 	var prepareErr error
 	err = raw.Control(func(fd uintptr) { prepareErr = prepare(int(fd)) })
-	if err := errors.Join(err, prepareErr, conn.SetDeadline(time.Now().Add(10*time.Second))); err != nil {
+	if err := errors.Join(err, prepareErr); err != nil {
 		return err
 	}
-	if _, err := conn.Write([]byte("?")); err != nil {
-		return err
-	}
-	_, err = conn.Read(make([]byte, 64))
+	_, err = talkFor(conn, 10*time.Second)
 	return err
 }
