@@ -1,7 +1,6 @@
 package daemon
 
 import (
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -10,7 +9,6 @@ import (
 	"shoal/control/dockerapi"
 	"shoal/control/dockerapi/wire"
 	"shoal/node/engineapi"
-	"shoal/node/metrics"
 )
 
 // dockerRoutes lists all routes of the Docker Engine API 1.56, and undocumented ones that its clients and servers
@@ -132,21 +130,6 @@ GET /volumes/{}
 PUT /volumes/{}`
 
 var variable = regexp.MustCompile(`\{[^}]*\}`)
-
-// TestReleasedRoutesStay: what the API socket of a released version served is served by each later one.
-func TestReleasedRoutesStay(t *testing.T) {
-	released, err := os.ReadFile("testdata/released-routes.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
-	d := &Daemon{metrics: metrics.New("v1", "nft", nil)}
-	now := d.routes(engineapi.New(engineapi.Config{}), dockerapi.New(dockerapi.Config{})).Routes()
-	for _, route := range strings.Split(strings.TrimSpace(string(released)), "\n") {
-		if !slices.Contains(now, route) {
-			t.Errorf("%s: a released version served it, and this one does not", route)
-		}
-	}
-}
 
 // Every route of Docker is either served by exactly one half of the API or refused explicitly.
 func TestRoutesOfDocker(t *testing.T) {

@@ -16,8 +16,12 @@ const upgradeRate = 200
 // and what had ended may not run again.
 func TestUpgrade(t *testing.T) {
 	labtest.Features(t)
-	for _, v := range labtest.Releases {
-		t.Run(v.Commit[:7], func(t *testing.T) { upgradeFrom(t, v) })
+	for i, v := range labtest.Releases {
+		name := v.Commit[:7]
+		if i == len(labtest.Releases)-1 {
+			name = "newest" // make check selects it
+		}
+		t.Run(name, func(t *testing.T) { upgradeFrom(t, v) })
 	}
 }
 

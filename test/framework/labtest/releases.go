@@ -5,6 +5,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"testing"
+
+	"shoal/control/api"
 )
 
 // Release is a version from which an upgrade is supported.
@@ -14,13 +16,18 @@ type Release struct {
 	Jobs bool
 }
 
-// Releases has the newest commit of each protocol version before this one, oldest first.
+// Releases lists the commit that released each protocol version, starting with version 1.
 var Releases = []Release{
 	{"7184fe73aaff948602e7b20d099e7031bf632e7f", false},
 	{"eccac446dc3b6c5b899f3c2c9ae91d3d0a433beb", true},
 	{"b7263ec97a15d19244530c3f4af603f1707e626a", true},
 	{"e6b314537b0b829e05b421b2b7258b78f2549ae9", true},
+	{"b5380046565b8fafe665a210e2f6957819e7be2a", true},
 }
+
+// PreviousProtocol returns the release of the protocol version before api.ProtocolVersion. An upgrade from that release
+// raises the cluster's protocol version, which an upgrade from the newest release may not do.
+func PreviousProtocol() Release { return Releases[api.ProtocolVersion-2] }
 
 // Daemon builds the release's shoald. It fetches the commit if the clone does not have it. All clones share one
 // directory for the source, because Go's build cache applies only to the same path.

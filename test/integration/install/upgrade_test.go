@@ -15,11 +15,11 @@ import (
 	"shoal/test/framework/servers"
 )
 
-// newFeature is a command that requires a newer protocol version than the last release has.
+// newFeature is a command that requires the current protocol version.
 const newFeature = "notify add --delay 1h ops http://127.0.0.1:9/hook"
 
 func TestLabUpgradeAndRollBack(t *testing.T) {
-	old := servers.ReleasedPackage(t, labtest.Releases[len(labtest.Releases)-1])
+	old := servers.ReleasedPackage(t, labtest.PreviousProtocol())
 	current, broken := servers.CurrentPackage(t), servers.BrokenPackage(t)
 	from := func(path string) string { return " --packages " + filepath.Dir(path) }
 	o := newOperator(t, "10.94.62", 4)

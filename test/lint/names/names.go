@@ -1,6 +1,6 @@
 // Package names finds every struct in the module that is encoded or decoded as JSON: in the Raft log, in snapshots,
-// between nodes, on disk and in command output. Its tests check that released JSON fields, flags, labels, metrics and
-// file names have not changed. The package modifies nothing.
+// between nodes, on disk and in command output. Its tests check that released JSON fields, flags, labels, metrics,
+// routes and file names have not changed. The package modifies nothing.
 package names
 
 import (

@@ -71,7 +71,7 @@ func TestNamesStay(t *testing.T) {
 	if len(now) < 80 {
 		t.Fatalf("only %d types were found", len(now))
 	}
-	if *write {
+	if *write || *writeReleased {
 		maps.Copy(promised, now)
 		if raw, err = json.MarshalIndent(promised, "", "\t"); err == nil {
 			err = os.WriteFile(namesFile, append(raw, '\n'), 0o644)

@@ -11,12 +11,16 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"shoal/control/api/routes"
+	"shoal/control/dockerapi/wire"
+	"shoal/test/framework/labtest"
 )
 
-var writeReleased = flag.Bool("write-released", false, "add what is offered now to testdata/released.txt")
+var writeReleased = flag.Bool("write-released", false, "record the names of the newest release in testdata")
 
-// releasedFile lists what released versions offered to people's scripts and to programs, a word a line behind its
-// kind. JSON is in namesFile, and routes are in node/daemon.
+// releasedFile lists the names that releases offered to scripts and programs. Each line has a kind and a name. The kind
+// "release" lists the releases whose names were recorded. JSON fields are in namesFile.
 const releasedFile = "testdata/released.txt"
 
 // TestReleasedStays: what a released version offered is offered by each later one.
@@ -26,23 +30,37 @@ func TestReleasedStays(t *testing.T) {
 		t.Fatal(err)
 	}
 	released := strings.Split(strings.TrimSpace(string(raw)), "\n")
-	now := slices.Concat(flags(t, "netctl"), flags(t, "shoald"), labels(t),
+	now := slices.Concat(flags(t, "netctl"), flags(t, "shoald"), labels(t), servedRoutes(),
 		rows(t, "metric", "../../../docs/reference/metrics.md", "(?m)^\\| `(shoal_[a-z_]+)` \\| ([a-z]+) \\|"),
 		rows(t, "file", "../../../docs/internals/state-on-disk.md", "(?m)^\\| `([^`]+)` \\| (truth|cache|output) \\|"))
 	slices.Sort(now)
+	newest := "release " + labtest.Releases[len(labtest.Releases)-1].Commit
 	if *writeReleased {
-		all := slices.Concat(released, now)
+		all := slices.Concat(released, now, []string{newest})
 		slices.Sort(all)
 		released = slices.DeleteFunc(slices.Compact(all), func(line string) bool { return line == "" })
 		if err := os.WriteFile(releasedFile, []byte(strings.Join(released, "\n")+"\n"), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
+	if !slices.Contains(released, newest) {
+		t.Errorf("the names of %s are not recorded: run go test ./test/lint/names -write-released", newest)
+	}
 	for _, line := range released {
-		if _, found := slices.BinarySearch(now, line); !found {
+		if _, found := slices.BinarySearch(now, line); !found && !strings.HasPrefix(line, "release ") {
 			t.Errorf("%s: a released version offered it, and this one does not", line)
 		}
 	}
+}
+
+// servedRoutes lists the routes of the API. A test in node/daemon checks that each of them has a handler.
+func servedRoutes() (out []string) {
+	for _, route := range routes.All() {
+		if !slices.Contains(wire.UnsupportedRoutes(), route.String()) {
+			out = append(out, "route "+route.String())
+		}
+	}
+	return out
 }
 
 // flags lists the flags of a program and of its commands, as its manual pages have them.
