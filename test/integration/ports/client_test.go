@@ -172,10 +172,18 @@ func (n node) ask(protocol string, from, to netip.AddrPort) answer {
 // A rule that only counts is no reason to leave a connection to the kernel.
 func (n node) watch(port uint16) (packets func() int) {
 	n.Helper()
+	return n.watchClient(port, "0-65535")
+}
+
+// watchClient is like watch, but counts only the packets of a client port or a range of client ports.
+func (n node) watchClient(port uint16, clientPorts string) (packets func() int) {
+	n.Helper()
 	n.changeRules(`nft 'table inet watch; delete table inet watch; table inet watch { counter seen {}
-		chain in { type filter hook prerouting priority -400; iifname up0 th dport %[1]d counter name seen; }
-		chain out { type filter hook postrouting priority 400; oifname up0 th sport %[1]d counter name seen; }
-	}'`, port)
+		chain in { type filter hook prerouting priority -400
+			iifname up0 th dport %[1]d th sport %[2]s counter name seen; }
+		chain out { type filter hook postrouting priority 400
+			oifname up0 th sport %[1]d th dport %[2]s counter name seen; }
+	}'`, port, clientPorts)
 	return func() int {
 		n.Helper()
 		_, after, _ := strings.Cut(n.sh("", "nft reset counter inet watch seen"), "packets ")

@@ -141,12 +141,6 @@ func TestLabRules(t *testing.T) {
 			}
 			n.changeRules("%s", row.commands)
 			got := [2]outcome{n.outcomeOf(8080), n.outcomeOf(8081)}
-			for i, port := range []uint16{8080, 8081} {
-				// On a busy machine the kernel may see a second segment. With a rule that needs it, it always does.
-				for try := 0; try < 2 && got[i] == firstSlow && row.want[i] == byPrograms; try++ {
-					got[i] = n.outcomeOf(port)
-				}
-			}
 			touched := n.syncer.Touched()
 			lines := slices.Concat(touched.Ports, touched.Clients, touched.NewPorts, touched.NewClients)
 			said := strings.Join(lines, "\n")
@@ -164,9 +158,10 @@ func TestLabRules(t *testing.T) {
 // carried it.
 func (n node) outcomeOf(port uint16) outcome {
 	const questions = 20
-	packets := n.watch(port)
 	clients++ // with the port of an earlier connection to the task, the kernel would have to find another
 	from := netip.AddrPortFrom(netip.MustParseAddr("198.19.1.1"), uint16(20000+clients))
+	// The task retransmits the SYN-ACK of an earlier connection whose replies were dropped, and the client resets it.
+	packets := n.watchClient(port, fmt.Sprint(from.Port()))
 	c, err := dial(n.lan, "tcp", from, at(false, port), 3*brief())
 	if err != nil {
 		return dropped
