@@ -82,6 +82,7 @@ func (l *Lab) launch(cmd *exec.Cmd, pidFile, logFile string) error {
 	}
 	defer log.Close()
 	cmd.Stdout, cmd.Stderr = log, log
+	cmd.Env = append(cmd.Environ(), OfflineEnv()...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if l.cfg.Cgroup != "" {
 		cgroup, err := os.Open(l.cfg.Cgroup)

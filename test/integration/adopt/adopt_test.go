@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"testing"
 	"time"
 
@@ -53,7 +54,7 @@ func newMachine(t *testing.T) machine {
 	m.want("s swarm leave --force")
 	cmd := exec.Command("nsenter", "--net=/run/netns/"+h.Namespace, "unshare", "--pid", "--kill-child", "--mount-proc",
 		"timeout", "600", "sh", "-ec", startDockerd)
-	cmd.Env = m.env
+	cmd.Env = slices.Concat(m.env, lab.OfflineEnv())
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}

@@ -19,6 +19,7 @@ import (
 	"testing"
 	"time"
 
+	"shoal/test/framework/lab"
 	"shoal/test/framework/labtest"
 	"shoal/test/framework/need"
 )
@@ -65,6 +66,8 @@ func start(t *testing.T, files map[string]string) *machine {
 	if _, err := os.Stat(filepath.Join(m.files, "stamp")); err != nil {
 		need.Feature(t, "machine", fmt.Errorf("%w: run make machine", err))
 	}
+	// QEMU's network reaches the internet, so systemd gives its services the environment of a lab's daemons.
+	offline := " systemd.setenv=" + strings.Join(lab.OfflineEnv(), " systemd.setenv=")
 	forward := "user,id=net"
 	for _, port := range []int{sshPort, publishedPort, dockerPort} {
 		m.ports[port] = freePort(t)
@@ -76,7 +79,8 @@ func start(t *testing.T, files map[string]string) *machine {
 		"-cpu", hw.cpu, "-smp", "2", "-m", "3072", "-nodefaults", "-display", "none", "-monitor", "none",
 		"-serial", "file:"+filepath.Join(m.files, "console"),
 		"-kernel", filepath.Join(m.files, "kernel"), "-initrd", filepath.Join(m.files, "initrd"),
-		"-append", "root=/dev/vda rw mitigations=off init_on_alloc=0 "+hw.kernelFlags, "-device", "virtio-rng-pci",
+		"-append", "root=/dev/vda rw mitigations=off init_on_alloc=0 "+hw.kernelFlags+offline,
+		"-device", "virtio-rng-pci",
 		"-drive", "if=virtio,format=raw,snapshot=on,file="+filepath.Join(m.files, "disk"),
 		"-drive", "if=virtio,format=raw,readonly=on,file="+pack(t, files),
 		"-netdev", forward, "-device", "virtio-net-pci,netdev=net,romfile=")

@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -99,7 +100,7 @@ func (s site) background(h lab.Host, commands string) {
 	cmd := exec.Command("nsenter", "--net=/run/netns/"+h.Namespace, "unshare", "--uts", "--pid", "--kill-child",
 		"--mount-proc", "timeout", fmt.Sprint(labtest.Within(30*time.Minute).Seconds()), "sh", "-ec",
 		commands)
-	cmd.Env = append([]string{"HOST=" + h.Name}, s.env...)
+	cmd.Env = slices.Concat([]string{"HOST=" + h.Name}, s.env, lab.OfflineEnv())
 	if err := cmd.Start(); err != nil {
 		s.Fatal(err)
 	}
