@@ -34,6 +34,18 @@ func TestGeneratedStepsCoverTheTablesAndCanBeRepeated(t *testing.T) {
 	}
 }
 
+// riskiestSteps are the steps in which a mistake loses data or the cluster. The list is fixed, so that a slow machine
+// tests as much as a fast one. The seeds select short faults: 55 on the database's host, and 16 and 53 on the
+// leader.
+const riskiestSteps = "deploy:1,rollback:16,move-volume:1,power-cut+move-volume:55,kill-daemon+drain:53," +
+	"partition+deploy:16,restore-snapshot:1,undo-upgrade:1,power-cut-all:53,recover-quorum:1"
+
+func TestRiskiestStepsAreValid(t *testing.T) {
+	if _, err := ParseSteps(riskiestSteps); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestInvalidStepsAreRejected(t *testing.T) {
 	for _, text := range []string{"", "drain", "drain:x", "dran:1", "drain+scale:1", "drain:1,"} {
 		if steps, err := ParseSteps(text); err == nil {

@@ -27,21 +27,32 @@ var (
 	duration    = flag.Duration("time", 2*time.Minute, "time after which no further step begins")
 	stepList    = flag.String("steps", "", "steps to run instead of generated steps")
 	withFaults  = flag.Bool("faults", true, "generate faults and restarts")
-	fromRelease = flag.Bool("from-release", false, "start on the previous release, undo an upgrade, and upgrade")
+	fromRelease = flag.Bool("from-release", false, "start on the previous protocol version, undo an upgrade, and upgrade")
 	tunnel      = flag.Bool("tunnel", false, "make a worker a tunnel node before the generated steps")
 	shrink      = flag.Bool("shrink", false, "after a failure, search for fewer steps that break the same invariant")
 	subnet      = flag.Int("lab", 0, "number of the lab, for concurrent runs")
 )
 
-func TestSoak(t *testing.T) {
+func TestSoak(t *testing.T) { soak(t, chooseSteps(t)) }
+
+// TestRiskiestSteps is the part of the soak test that CI runs.
+func TestRiskiestSteps(t *testing.T) {
+	steps, err := ParseSteps(riskiestSteps)
+	if err != nil {
+		t.Fatal(err)
+	}
+	soak(t, slices.Values(steps))
+}
+
+func soak(t *testing.T, steps iter.Seq[Step]) {
 	need.Feature(t, "ext4", lab.HaveDisk("ext4"))
 	need.Feature(t, "clock", lab.HaveClock(labtest.Daemon(t)))
 	cfg := lab.Config{Hosts: Hosts, Disk: "ext4", RemoteAPI: true, Dir: fmt.Sprint("/run/shoal-soak", *subnet),
 		Prefix: fmt.Sprint("soak", *subnet), Subnet: fmt.Sprintf("10.96.%d.0/24", *subnet)}
 	if *fromRelease {
-		cfg.Shoald = labtest.Releases[len(labtest.Releases)-1].Daemon(t)
+		cfg.Shoald = labtest.PreviousProtocol().Daemon(t)
 	}
-	steps, l := chooseSteps(t), labtest.Up(t, cfg)
+	l := labtest.Up(t, cfg)
 	other, err := web.OtherBuild(labtest.Daemon(t), t.TempDir())
 	if err != nil {
 		t.Fatal(err)
@@ -62,7 +73,7 @@ func TestSoak(t *testing.T) {
 		return
 	}
 	labtest.Views(t, l)
-	t.Errorf("seed %d, step %d: %v\n%s", *seed, len(begun), err, repeatCommand(begun))
+	t.Errorf("step %d: %v\n%s", len(begun), err, repeatCommand(begun))
 	if violation, is := errors.AsType[Violation](err); is && *shrink {
 		fewer := Shrink(begun, func(steps []Step) bool {
 			labtest.Reset(t, l)
