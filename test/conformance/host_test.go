@@ -11,6 +11,7 @@ import (
 	"shoal/overlay/fastpath"
 	"shoal/test/framework/lab"
 	"shoal/test/framework/labtest"
+	"shoal/test/framework/need"
 )
 
 // TestHost runs the scripts of testdata/host one after the other, on a host that is in no swarm when each begins.
@@ -29,7 +30,8 @@ func TestHost(t *testing.T) {
 		env.Setenv("PATH", env.Getenv("BIN")+":"+env.Getenv("PATH"))
 		return err
 	}
-	p.Condition = func(string) (bool, error) { return fastpath.Probe(t.Context()) == nil, nil } // [fast-path]
+	fastPath := need.Has(t, "fast-path", fastpath.Probe(t.Context()))
+	p.Condition = func(string) (bool, error) { return fastPath, nil } // [fast-path]
 	p.Dir = filepath.Join("testdata", "host")
 	runInOrder(t, l, p, func() { makeStandalone(t, l) })
 }

@@ -26,6 +26,7 @@ import (
 	"shoal/overlay/wireguard"
 	"shoal/test/framework/lab"
 	"shoal/test/framework/labtest"
+	"shoal/test/framework/need"
 )
 
 // sealedPort is where the tasks of the test answer, sealedMark what they say: no
@@ -43,7 +44,7 @@ func encrypted(w *world) {
 	w.must(w.call(http.MethodPost, "/networks/create", network.CreateRequest{
 		Name: "sealed-net", Driver: "overlay", Options: map[string]string{"encrypted": ""}}, &made))
 	w.networks = append(w.networks, made.ID)
-	if missing := rtnl.ProbeWireGuard(w.Context()); missing != nil {
+	if missing := rtnl.ProbeWireGuard(w.Context()); !need.Has(w, "wireguard", missing) {
 		refusedInTheClear(w, made.ID, missing)
 		return
 	}

@@ -27,6 +27,7 @@ import (
 	"shoal/test/framework/lab"
 	"shoal/test/framework/labtest"
 	"shoal/test/framework/load"
+	"shoal/test/framework/need"
 )
 
 const underlayPort = 8300
@@ -200,7 +201,7 @@ func (w *world) dataPathOf(h lab.Host) (path netview.DataPath) {
 // includes an encrypted network if the kernel has WireGuard.
 func (w *world) carriesTraffic(mtu int) {
 	networks := []string{w.network("plain")}
-	if err := rtnl.ProbeWireGuard(w.Context()); err == nil {
+	if need.Has(w, "wireguard", rtnl.ProbeWireGuard(w.Context())) {
 		var made struct{ ID string }
 		w.must(w.call(http.MethodPost, "/networks/create", network.CreateRequest{
 			Name: "encrypted", Driver: "overlay", Options: map[string]string{"encrypted": ""}}, &made))
@@ -236,7 +237,7 @@ func (w *world) carriesTraffic(mtu int) {
 
 // usesFastPath checks that the traffic between the tasks on h1 and h2 bypasses the VXLAN device.
 func (w *world) usesFastPath(tasks []swarm.Task, networkID string) {
-	if w.dataPathOf(w.host(1)).Driver != "ebpf" {
+	if !labtest.UsesEBPF(w, w.dataPathOf(w.host(1))) {
 		return
 	}
 	on := map[string]swarm.Task{}

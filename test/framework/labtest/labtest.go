@@ -20,6 +20,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/dataplane/nft"
+	"shoal/node/netview"
 	"shoal/overlay/netns"
 	"shoal/test/framework/lab"
 	"shoal/test/framework/need"
@@ -232,6 +233,16 @@ func Features(t testing.TB) {
 	need.Feature(t, "nft", nft.Probe(t.Context()))
 	_, missing = exec.LookPath("containerd")
 	need.Feature(t, "containerd", missing)
+}
+
+// UsesEBPF reports whether a host uses the eBPF datapath. A host that falls back to the kernel datapath on its own
+// lacks the feature fast-path.
+func UsesEBPF(t testing.TB, path netview.DataPath) bool {
+	t.Helper()
+	if path.Driver != "ebpf" && os.Getenv("SHOAL_LAB_DATAPATH") != "kernel" {
+		return need.Has(t, "fast-path", fmt.Errorf("the host uses the kernel datapath: %s", path.Why))
+	}
+	return path.Driver == "ebpf"
 }
 
 // namespaces tests whether the machine can create a network namespace.

@@ -1,27 +1,33 @@
 // Package need lets a test declare a kernel feature or program that it requires. Tests may be skipped only through this
-// package. If a suite lists the feature in SHOAL_REQUIRE, the test fails instead of being skipped.
+// package. If SHOAL_OPTIONAL is set, it lists the features that may be missing, and any other missing feature fails the
+// test. Every test suite sets it, because many tests detect a feature with the product's own probe.
 package need
 
 import (
 	"errors"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 )
 
-// Feature ends the test as skipped when have is not nil, which must say why the
-// feature is missing, or as failed when SHOAL_REQUIRE (comma separated) lists it.
-func Feature(t testing.TB, name string, have error) {
+// Feature skips the test if missing is not nil, or fails it if the feature is not optional. missing says why the
+// feature is unavailable.
+func Feature(t testing.TB, name string, missing error) {
 	t.Helper()
-	if have == nil {
-		return
+	if !Has(t, name, missing) {
+		t.Skipf("needs %s: %v", name, missing)
 	}
-	for _, required := range strings.Split(os.Getenv("SHOAL_REQUIRE"), ",") {
-		if required == name {
-			t.Fatalf("the suite requires %s: %v", name, have)
-		}
+}
+
+// Has is like Feature, for a test that checks less without the feature. It returns false instead of skipping the test.
+func Has(t testing.TB, name string, missing error) bool {
+	t.Helper()
+	optional, restricted := os.LookupEnv("SHOAL_OPTIONAL")
+	if missing != nil && restricted && !slices.Contains(strings.Split(optional, ","), name) {
+		t.Fatalf("the suite requires %s: %v\nIf this machine lacks it, set SHOAL_OPTIONAL=%[1]s.", name, missing)
 	}
-	t.Skipf("needs %s: %v", name, have)
+	return missing == nil
 }
 
 // Root is Feature for a test that only root can run, for example because it changes the owner of a file.

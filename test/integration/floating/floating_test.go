@@ -251,6 +251,7 @@ func (c *cluster) moves() {
 func (c *cluster) fastPath() {
 	var path netview.DataPath
 	c.must(c.h3.Call(c.Context(), http.MethodGet, "/shoal/datapath", nil, &path))
+	usesEBPF := labtest.UsesEBPF(c, path)
 	c.run(c.h3, "nft add table inet test ; add counter inet test responses ; "+
 		"add chain inet test out { type filter hook postrouting priority 300 ; } ; "+
 		fmt.Sprintf("add rule inet test out tcp sport %d tcp flags & psh == psh counter name responses", appPort))
@@ -259,7 +260,7 @@ func (c *cluster) fastPath() {
 			c.run(c.h3, "nft reset counter inet test responses")
 			c.serves([]netip.Addr{addr})
 			counter := c.run(c.h3, "nft list counter inet test responses")
-			if bypassed := strings.Contains(counter, "packets 0 "); bypassed != (path.Driver == "ebpf") {
+			if bypassed := strings.Contains(counter, "packets 0 "); bypassed != usesEBPF {
 				return fmt.Errorf("the packet filter has counted %s", counter)
 			}
 			return nil

@@ -25,6 +25,7 @@ import (
 	"shoal/node/netview"
 	"shoal/test/framework/lab"
 	"shoal/test/framework/labtest"
+	"shoal/test/framework/need"
 	"shoal/test/framework/policy"
 	"shoal/test/framework/web"
 )
@@ -59,7 +60,7 @@ type matrix struct {
 // deployMatrix starts six services in two stacks, and a standalone container.
 func deployMatrix(c *cluster) *matrix {
 	m := &matrix{cluster: c, protocols: []string{"tcp", "udp"}}
-	if lbtest.SCTP() == nil {
+	if need.Has(c, "sctp", lbtest.SCTP()) {
 		m.protocols = append(m.protocols, "sctp")
 	}
 	var specs []swarm.ServiceSpec

@@ -36,7 +36,7 @@ type cluster struct {
 
 // newCluster creates the lab with a number. Its first hosts will be ordinary nodes, and the others tunnel nodes.
 func newCluster(t *testing.T, number, ordinary int, nat ...string) *cluster {
-	if rtnl.ProbeWireGuard(t.Context()) != nil {
+	if !need.Has(t, "wireguard", rtnl.ProbeWireGuard(t.Context())) {
 		_, err := exec.LookPath("wireguard-go")
 		need.Feature(t, "wireguard-go", err)
 	}
