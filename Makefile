@@ -1,33 +1,34 @@
 # Shoal. The two commands that matter: make demo, make test.
 SHELL := /bin/sh
 export CGO_ENABLED := 0
-export RUN
+export RUN BASE SHARD
 HOSTS ?= 3
 VERSION := $(shell packaging/version)
 ARCHITECTURES := amd64 arm64
 MACHINES := bookworm-amd64 trixie-amd64 forky-amd64 trixie-arm64
-MACHINE_TEST := SHOAL_REQUIRE=machine go test -tags lab -count=1 -v -timeout 60m ./test/system/machine
+# With SHOAL_OPTIONAL set, a test fails instead of being skipped. See test/framework/need.
+NO_SKIPS := SHOAL_OPTIONAL=$$SHOAL_OPTIONAL
+LAB_TEST := $(NO_SKIPS) go test -tags lab -count=1
+MACHINE_TEST := $(LAB_TEST) -v -timeout 60m ./test/system/machine
 LDFLAGS := -s -w -X main.version=$(VERSION)
 PACKAGES := test/tools/setup/packages
 RUNNER := go run ./test/tools/runner
 GOLANGCI := .cache/tools/golangci-lint
 
-.PHONY: help setup setup-long build build-race clients builder deb release demo lab lab-down lab-heal pictures
+.PHONY: help setup build build-race clients builder deb release demo lab lab-down lab-heal pictures
 .PHONY: bench bench-vm bench-volumes bench-https bench-policy bench-floating bench-forward bench-tunnel bench-kubernetes
-.PHONY: lint test test-unit test-race test-e2e test-long test-all test-builder vm machine sim soak stacks migration
+.PHONY: lint check test test-unit test-race test-e2e test-long test-shard test-all test-status test-builder
+.PHONY: vm machine machine-without-dockerd sim soak stacks migration
 .DEFAULT_GOAL := help
 
 # The compiler needs 15% less CPU time with fewer garbage collections. Labs and benchmarks must not inherit this.
-build build-race clients builder setup-long $(GOLANGCI): export GOGC := 400
+build build-race clients builder $(GOLANGCI): export GOGC := 400
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' Makefile
 
 setup:
 	@$(PACKAGES) run
-
-setup-long:
-	@$(PACKAGES) vm conformance bench tutorial bpf page servers tunnel
 
 build: ## build shoald, shoal-log, netctl and the sample images into bin/
 	@mkdir -p bin
@@ -80,42 +81,46 @@ $(GOLANGCI): test/lint/tools/go.mod test/lint/tools/go.sum
 	go build -C test/lint/tools -ldflags '-s -w' -o $(CURDIR)/$@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 	@touch $@
 
-lint: $(GOLANGCI) ## golangci-lint and the project's own rules
+# The runner installs and builds what its suites need.
+lint: ## golangci-lint and the project's own rules
 	$(RUNNER) lint rules
 
-test-unit: ## the unit tests; needs only Go
-	$(RUNNER) unit
+check: ## the linters and tests that your changes affect; BASE=COMMIT selects what to compare with
+	SHOAL_RACE_FOLLOWS=1 $(RUNNER) check "$$BASE"
 
-test: setup build $(GOLANGCI) ## linters, unit tests, and a cluster of three hosts driven by the docker CLI
-	@$(PACKAGES) cli
+test-unit: ## the unit tests; needs only Go
+	go test ./...
+
+test: ## linters, unit tests, and a cluster of three hosts driven by the docker CLI
 	$(RUNNER) lint cli unit
 
-test-race: setup build build-race ## the concurrent packages and a cluster under the race detector
+test-race: ## the concurrent packages and a cluster under the race detector
 	$(RUNNER) race
 
-test-e2e: setup build ## clusters driven by the docker CLI, and clusters under traffic while components fail
-	@$(PACKAGES) cli bench
+test-e2e: ## clusters driven by the docker CLI, and clusters under traffic while components fail
 	$(RUNNER) cli e2e
 
-# The race build and the downloads run concurrently. The compiler is installed first, because apt allows one process.
-test-long: setup build $(GOLANGCI) ## what CI runs after make test; installs QEMU, Chromium and clang
-	@$(PACKAGES) race
-	@$(MAKE) --no-print-directory -j2 build-race setup-long builder
+test-long: ## what CI runs after make test; installs QEMU, Chromium and clang
 	$(RUNNER) lint-extra builder race e2e conformance upgrade sim webui integration soak demo clients vm
 
-test-all: ## every suite with random seeds, including those that CI leaves out
-	test/tools/test-all
+test-shard: ## a third of CI; SHARD is 1, 2 or 3
+	SHOAL_RACE_FOLLOWS=1 $(RUNNER) shard "$$SHARD"
 
-pictures: setup build ## update the screenshots of the web UI in docs/images
-	@$(PACKAGES) page
+test-all: ## every test with random seeds; it omits the parts that have passed at this commit
+	go run ./test/tools/testall $(PARTS)
+
+test-status: ## list which parts of test-all have passed at which commit
+	@go run ./test/tools/testall -status
+
+pictures: ## update the screenshots of the web UI in docs/images
 	PICTURES=$(CURDIR)/.cache/page $(RUNNER) webui
 	go run ./bench/scale cluster -nodes 50 -gossip 0 -steps page
 	for image in docs/images/*.png; do cp .cache/page/$${image##*/} $$image || exit; done
 
-test-builder: setup build builder $(GOLANGCI) ## linters and tests of shoal-build, and docker build on a lab
+test-builder: setup build builder ## linters and tests of shoal-build, and docker build on a lab
 	@$(PACKAGES) conformance builder
 	$(RUNNER) builder
-	SHOAL_REQUIRE=shoal-build go test -tags lab -count=1 -run '^TestBuild$$' ./test/conformance
+	$(LAB_TEST) -run '^TestBuild$$' ./test/conformance
 
 vm: setup ## run RUN="command" under a kernel that has IPVS
 	@$(PACKAGES) vm
@@ -125,9 +130,11 @@ sim: ## the long simulation
 	SHOAL_SIM=long go test -count=1 -timeout 60m ./test/sim
 
 soak: setup build ## run all features together through faults; SOAK="-time 1h -seed 7" passes options
-	go test -tags lab -count=1 -v -timeout 0 ./test/soak -run '^TestSoak$$' $(SOAK)
+	$(LAB_TEST) -v -timeout 0 ./test/soak -run '^TestSoak$$' $(SOAK)
 
-machine: $(MACHINES:%=machine-%) ## install the package on Debian 12, 13 and testing, in QEMU with systemd
+machine: $(MACHINES:%=machine-%) machine-without-dockerd ## install the package on Debian 12, 13 and testing, in QEMU
+
+machine-without-dockerd: machine-bookworm-amd64
 	SHOAL_MACHINE=bookworm-amd64 $(MACHINE_TEST) -run '^TestWithoutDockerd$$'
 
 machine-%: setup release
@@ -139,19 +146,19 @@ machine-%: setup release
 stacks: setup build ## WordPress and Prometheus on a lab; a database that moves, with its files on NFS
 	@$(PACKAGES) vm conformance
 	test/system/stacks/build
-	SHOAL_REQUIRE=stack-images go test -tags lab -count=1 -v -run '^TestStacks$$' ./test/conformance
+	$(LAB_TEST) -v -run '^TestStacks$$' ./test/conformance
 	go test -tags lab -c -o .cache/conformance.test ./test/conformance
-	test/tools/vm/run --count --timeout 1800 --env SHOAL_LAB_PATIENCE=5 --env SHOAL_REQUIRE=stack-images,nfs \
+	test/tools/vm/run --count --timeout 1800 --env SHOAL_LAB_PATIENCE=5 --env $(NO_SKIPS) \
 		-- .cache/conformance.test -test.v -test.run '^TestNFS$$'
 
 migration: setup build ## a swarm of three dockerds moves to Shoal under load, and back
 	@$(PACKAGES) vm migration forky
 	test/system/stacks/build mysql
-	SHOAL_REQUIRE=migration go test -tags lab -count=1 -v -timeout 30m -run '^TestMigration$$' ./test/system/migrate
-	SHOAL_DOCKERD=forky SHOAL_REQUIRE=migration,dockerd go test -tags lab -count=1 -v -p 1 -timeout 30m \
+	$(LAB_TEST) -v -timeout 30m -run '^TestMigration$$' ./test/system/migrate
+	SHOAL_DOCKERD=forky $(LAB_TEST) -v -p 1 -timeout 30m \
 		-run '^(TestMigration|TestLabAdopt)$$' ./test/system/migrate ./test/integration/adopt
 	go test -tags lab -c -o .cache/migrate.test ./test/system/migrate
-	test/tools/vm/run --count --timeout 2400 --env SHOAL_LAB_PATIENCE=5 --env SHOAL_REQUIRE=migration,ipvs \
+	test/tools/vm/run --count --timeout 2400 --env SHOAL_LAB_PATIENCE=5 --env $(NO_SKIPS) \
 		-- .cache/migrate.test -test.v -test.run '^TestRoutingMesh$$'
 
 bench: setup build ## compare Shoal's datapaths with their peers; the report is in .cache/bench

@@ -30,7 +30,11 @@ func (id testID) contains(other testID) bool {
 type collector struct {
 	passed int
 	skips  map[string]int
+	// cached counts the packages whose results came from Go's test cache.
+	cached int
 	failed []testID
+	// ended lists the tests that passed, failed or were skipped. orphans are the skipped tests that no suite runs.
+	ended, orphans []testID
 	// messages has the last message of each failed test.
 	messages map[testID]string
 	// running has the output of the tests that have not ended.
@@ -65,6 +69,9 @@ func (c *collector) read(r io.Reader) error {
 
 func (c *collector) add(e event) {
 	id := testID{e.Package, e.Test}
+	if e.Test != "" && slices.Contains([]string{"pass", "fail", "skip"}, e.Action) {
+		c.ended = append(c.ended, id)
+	}
 	switch e.Action {
 	case "attr":
 		c.attributes = append(c.attributes, fmt.Sprintf("%s %s: %s", e.Test, e.Key, e.Value))
@@ -72,6 +79,9 @@ func (c *collector) add(e event) {
 		c.other.WriteString(e.Output)
 	case "output":
 		c.running[id] = append(c.running[id], e.Output)
+		if e.Test == "" && strings.HasPrefix(e.Output, "ok ") && strings.Contains(e.Output, "\t(cached)") {
+			c.cached++
+		}
 	case "pass":
 		if e.Test != "" {
 			c.passed++
@@ -79,7 +89,11 @@ func (c *collector) add(e event) {
 		delete(c.running, id)
 	case "skip":
 		if e.Test != "" {
-			c.skips[missingFeature(c.running[id])]++
+			feature := missingFeature(c.running[id])
+			c.skips[feature]++
+			if runsNowhere(id, feature) {
+				c.orphans = append(c.orphans, id)
+			}
 		}
 		delete(c.running, id)
 	case "fail":
@@ -128,7 +142,8 @@ func missingFeature(output []string) string {
 
 // result returns the result of a step whose command ended with err.
 func (c *collector) result(s Step, err error) Result {
-	r := Result{Suite: s.Suite, Step: s.Name, Passed: c.passed, Skips: c.skips, Attributes: c.attributes}
+	r := Result{Suite: s.Suite, Step: s.Name, Passed: c.passed, Cached: c.cached, Skips: c.skips}
+	r.Attributes = c.attributes
 	for _, id := range c.failed {
 		repeat := s.Command
 		if s.Repeat != nil {
@@ -145,9 +160,26 @@ func (c *collector) result(s Step, err error) Result {
 		r.Passed = 1
 	case r.Passed+r.skipped() == 0:
 		r.Failures = []Failure{{Name: s.Name + ": no test ran", Repeat: s.Command}}
+	default:
+		r.Failures = c.testsNotRun(s)
 	}
 	if len(r.Failures) > 0 {
 		r.Output = c.other.String() + c.shown.String() + "complete output: " + s.logFile() + "\n"
 	}
 	return r
+}
+
+// testsNotRun returns a failure for each test that a successful step was expected to run, or to leave to another step.
+func (c *collector) testsNotRun(s Step) (failures []Failure) {
+	for _, tests := range s.Tests {
+		for _, part := range tests.unmatched(c.ended) {
+			failures = append(failures, Failure{Name: words(tests.path, part), Repeat: s.Command,
+				Message: "    no test matches this pattern: update it in test/tools/runner\n"})
+		}
+	}
+	for _, id := range c.orphans {
+		failures = append(failures, Failure{Name: words(relative(id.pkg), id.name), Repeat: s.Command,
+			Message: "    the test was skipped, and no virtual machine runs it: add it to test/tools/runner/vm.go\n"})
+	}
+	return failures
 }

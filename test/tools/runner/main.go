@@ -1,15 +1,18 @@
-// Command runner runs test suites, and prints a summary with the command that repeats each failure. The Makefile
-// installs and builds what the suites need, so the runner never does. It exits with status 0 only if every test
-// passed and no process was left behind.
+// Command runner runs test suites, one shard of CI, or the tests that a change affects. It first installs and builds
+// what they need, and ends with a summary that has the command to repeat each failure. It exits with status 0 only if
+// every test passed and no process was left behind.
 package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/signal"
 	"path/filepath"
+	"runtime"
 	"slices"
+	"strconv"
 	"sync"
 	"syscall"
 	"time"
@@ -20,9 +23,8 @@ import (
 // workDir contains the output of each step, and the test binaries for the virtual machines.
 var workDir = filepath.Join(".cache", "test")
 
-// slots is the number of regular steps that run concurrently. The containers of all labs share the CPU weight of one
-// cgroup, while each daemon may have its own. More labs would starve the containers.
-const slots = 2
+// cpus is the number of CPUs that the runner may use. It follows a container's CPU limit and GOMAXPROCS.
+var cpus = runtime.GOMAXPROCS(0)
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
@@ -36,16 +38,16 @@ func main() {
 	}
 }
 
-func run(ctx context.Context, names []string) (passed bool, err error) {
-	steps, err := stepsOf(names)
+func run(ctx context.Context, args []string) (passed bool, err error) {
+	began := time.Now()
+	steps, omitted, err := selectSteps(args)
 	if err != nil {
 		return false, err
 	}
-	if err := os.MkdirAll(workDir, 0o755); err != nil {
+	if err := errors.Join(os.MkdirAll(workDir, 0o755), prepare(ctx, steps)); err != nil {
 		return false, err
 	}
-	began := time.Now()
-	results := runSteps(ctx, steps)
+	results := runSteps(ctx, steps, cpus)
 	if ctx.Err() != nil {
 		fmt.Println("interrupted: waiting for the tests to clean up")
 	}
@@ -56,15 +58,62 @@ func run(ctx context.Context, names []string) (passed bool, err error) {
 	if ctx.Err() != nil {
 		return false, nil
 	}
+	if omitted != "" {
+		fmt.Print("\nOmitted, and left to .ci/run:\n", omitted)
+	}
 	return summarize(os.Stdout, results, left, time.Since(began)), nil
+}
+
+// selectSteps returns the steps for the runner's arguments. For check, it also describes the steps that it omits.
+func selectSteps(args []string) (steps []Step, omitted string, err error) {
+	switch {
+	case len(args) == 2 && args[0] == "check":
+		files, base, err := changedFiles(args[1])
+		if err != nil {
+			return nil, "", err
+		}
+		if len(files) == 0 {
+			return nil, "", fmt.Errorf("no file differs from %.8s: set BASE to an earlier commit, such as HEAD~1", base)
+		}
+		fmt.Printf("Files that differ from %.8s: %d\n", base, len(files))
+		c, changeErr := newChange(files)
+		all, err := stepsOfCI()
+		if err := errors.Join(changeErr, err); err != nil {
+			return nil, "", err
+		}
+		steps, omitted = checkSteps(all, c)
+		return steps, omitted, nil
+	case len(args) == 2 && args[0] == "shard":
+		if args, err = shardSuites(args[1]); err != nil {
+			return nil, "", err
+		}
+	}
+	steps, err = stepsOf(args)
+	return steps, "", err
+}
+
+// shardSuites returns the names of the suites in a shard.
+func shardSuites(shard string) (names []string, err error) {
+	for _, suite := range suites {
+		if suite.Shard > 0 && strconv.Itoa(suite.Shard) == shard {
+			names = append(names, suite.Name)
+		}
+	}
+	if names == nil {
+		return nil, fmt.Errorf("unknown shard %q: use a number from 1 to %d", shard, shards)
+	}
+	return names, nil
 }
 
 // stepsOf returns the steps of the named suites, in the order of suites.
 func stepsOf(names []string) (steps []Step, err error) {
-	usage := "usage: runner SUITE...\n"
+	usage := "usage: runner SUITE... | runner shard NUMBER | runner check BASE\n"
 	unknown := slices.Clone(names)
 	for _, suite := range suites {
 		usage += fmt.Sprintf("\n  %-12s %s", suite.Name, suite.Description)
+		if suite.Shard > 0 {
+			usage += fmt.Sprintf(" (shard %d)", suite.Shard)
+		}
 		unknown = slices.DeleteFunc(unknown, func(name string) bool { return name == suite.Name })
 	}
 	if len(unknown) > 0 {
@@ -77,21 +126,19 @@ func stepsOf(names []string) (steps []Step, err error) {
 		if !slices.Contains(names, suite.Name) {
 			continue
 		}
-		own, err := suite.Steps()
+		own, err := suite.list()
 		if err != nil {
-			return nil, fmt.Errorf("list the steps of suite %s: %w", suite.Name, err)
+			return nil, err
 		}
-		for _, step := range own {
-			step.Suite = suite.Name
-			steps = append(steps, step)
-		}
+		steps = append(steps, own...)
 	}
 	return steps, nil
 }
 
 // runSteps starts the steps of each class in order, as its slots become free. It returns the results in the order of
-// the steps.
-func runSteps(ctx context.Context, steps []Step) []Result {
+// the steps. There is one regular slot for each CPU. With more labs, their daemons would starve the containers, which
+// share the CPU weight of one cgroup.
+func runSteps(ctx context.Context, steps []Step, slots int) []Result {
 	results := make([]Result, len(steps))
 	var foreground, background sync.WaitGroup
 	var priorities backgroundGroups
@@ -123,7 +170,7 @@ func runSteps(ctx context.Context, steps []Step) []Result {
 		_ = running.Wait() // the failures are in results
 	}
 	runClass(Exclusive, 1)
-	foreground.Go(func() { runClass(Light, 1) })
+	foreground.Go(func() { runClass(Light, (slots+1)/2) })
 	runClass(Regular, slots)
 	foreground.Wait()
 	if err := priorities.restore(); err != nil {

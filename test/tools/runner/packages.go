@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -12,95 +11,111 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 )
 
 // goPackage is the part of go list's output that the runner needs.
 type goPackage struct {
-	ImportPath, Dir                    string
-	GoFiles, TestGoFiles, XTestGoFiles []string
+	ImportPath, Dir                          string
+	GoFiles, TestGoFiles, XTestGoFiles       []string
+	Imports, TestImports, XTestImports, Deps []string
 }
 
-// listPackages returns the packages of this module that go list prints for the arguments.
-func listPackages(args ...string) (list []goPackage, err error) {
-	const fields = "-json=ImportPath,Dir,GoFiles,TestGoFiles,XTestGoFiles"
-	out, err := exec.Command("go", append([]string{"list", fields}, args...)...).Output()
-	if err != nil {
-		return nil, fmt.Errorf("go list %s: %w", strings.Join(args, " "), err)
+// The packages of this module, without and with the build tags of the lab tests.
+var (
+	plainPackages = sync.OnceValues(func() ([]goPackage, error) { return listPackages("") })
+	labPackages   = sync.OnceValues(func() ([]goPackage, error) { return listPackages("lab") })
+)
+
+// output returns what a command prints. An error includes the command's error messages.
+func output(command ...string) (string, error) {
+	out, err := exec.Command(command[0], command[1:]...).Output()
+	if exit, failed := errors.AsType[*exec.ExitError](err); failed {
+		err = fmt.Errorf("%w: %s", err, strings.TrimSpace(string(exit.Stderr)))
 	}
-	for decoder := json.NewDecoder(bytes.NewReader(out)); ; {
+	if err != nil {
+		return "", fmt.Errorf("%s %s: %w", command[0], command[1], err)
+	}
+	return string(out), nil
+}
+
+func listPackages(tags string) (list []goPackage, err error) {
+	const fields = "-json=ImportPath,Dir,GoFiles,TestGoFiles,XTestGoFiles,Imports,TestImports,XTestImports,Deps"
+	out, err := output("go", "list", fields, "-tags="+tags, "./...")
+	if err != nil {
+		return nil, err
+	}
+	for decoder := json.NewDecoder(strings.NewReader(out)); ; {
 		var p goPackage
 		if err := decoder.Decode(&p); errors.Is(err, io.EOF) {
 			return list, nil
 		} else if err != nil {
 			return nil, fmt.Errorf("decode the output of go list: %w", err)
 		}
-		if strings.HasPrefix(p.ImportPath, "shoal/") {
-			list = append(list, p)
-		}
+		list = append(list, p)
 	}
 }
 
+// dir returns the directory of the package, relative to the root of the repository.
+func (p goPackage) dir() string { return strings.TrimPrefix(p.ImportPath, "shoal/") }
+
 func (p goPackage) testFiles() []string { return slices.Concat(p.TestGoFiles, p.XTestGoFiles) }
 
-// filesWith returns those of the package's files whose text matches a pattern.
-func (p goPackage) filesWith(pattern *regexp.Regexp, files []string) (matching []string, err error) {
+// matchAny reports whether a text matches one of the expressions. Separate expressions that start with a literal are
+// many times faster than one with alternatives.
+func matchAny(expressions ...string) func(text []byte) bool {
+	var patterns []*regexp.Regexp
+	for _, expression := range expressions {
+		patterns = append(patterns, regexp.MustCompile(expression))
+	}
+	return func(text []byte) bool {
+		return slices.ContainsFunc(patterns, func(p *regexp.Regexp) bool { return p.Match(text) })
+	}
+}
+
+// filesWith returns those of the package's files whose text matches.
+func (p goPackage) filesWith(matches func([]byte) bool, files []string) (matching []string, err error) {
 	for _, name := range files {
 		text, err := os.ReadFile(filepath.Join(p.Dir, name))
 		if err != nil {
 			return nil, err
 		}
-		if pattern.Match(text) {
+		if matches(text) {
 			matching = append(matching, name)
 		}
 	}
 	return matching, nil
 }
 
-var testFunction = regexp.MustCompile(`(?m)^func ((?:Test|Fuzz|Example)\w*)\(`)
-
-// testsIn returns the names of the tests in some of the package's files.
-func (p goPackage) testsIn(files []string) (names []string, err error) {
+// matchesIn returns the first group of each match of a pattern in some of the package's files.
+func (p goPackage) matchesIn(pattern *regexp.Regexp, files []string) (matches []string, err error) {
 	for _, name := range files {
 		text, err := os.ReadFile(filepath.Join(p.Dir, name))
 		if err != nil {
 			return nil, err
 		}
-		for _, match := range testFunction.FindAllSubmatch(text, -1) {
-			if name := string(match[1]); name != "TestMain" {
-				names = append(names, name)
-			}
+		for _, match := range pattern.FindAllSubmatch(text, -1) {
+			matches = append(matches, string(match[1]))
 		}
 	}
-	return names, nil
+	return matches, nil
 }
 
-// anyOf returns the value of -run that selects the tests.
-func anyOf(names []string) string { return "^(" + strings.Join(names, "|") + ")$" }
+var testFunction = regexp.MustCompile(`\nfunc ((?:Test|Fuzz|Example)\w*)\(`)
 
-// concurrency matches code that starts a goroutine, or waits for one.
-var concurrency = regexp.MustCompile(`(?m)^\s*go [\w.]+\(|\.Go\(|AfterFunc\(|^\s*select \{`)
+// testsIn returns the names of the tests in some of the package's files.
+func (p goPackage) testsIn(files []string) ([]string, error) {
+	names, err := p.matchesIn(testFunction, files)
+	return slices.DeleteFunc(names, func(name string) bool { return name == "TestMain" }), err
+}
 
-// concurrentPackages returns the packages of shoald that have unit tests, and goroutines in their code or tests.
-func concurrentPackages() (concurrent []goPackage, err error) {
-	all, err := listPackages("-deps", "shoal/cmd/shoald")
-	for _, p := range all {
-		files, readErr := p.filesWith(concurrency, slices.Concat(p.GoFiles, p.testFiles()))
-		if err = errors.Join(err, readErr); len(files) > 0 && len(p.testFiles()) > 0 {
-			concurrent = append(concurrent, p)
-		}
+var labConstraint = matchAny(`//go:build (.* )?lab\b`)
+
+// labTests returns the names of the package's tests that have the build tag lab.
+func (p goPackage) labTests() ([]string, error) {
+	files, err := p.filesWith(labConstraint, p.testFiles())
+	if err != nil {
+		return nil, err
 	}
-	return concurrent, err
-}
-
-// notCoveredByRace matches the test files that the suite race leaves out, or runs with few inputs.
-var notCoveredByRace = regexp.MustCompile(`(?m)^//go:build .*!race|"pgregory.net/rapid"`)
-
-// testsBesideRace returns the tests of a concurrent package that the suite race does not run in full.
-func (p goPackage) testsBesideRace() ([]string, error) {
-	files, filesErr := p.filesWith(notCoveredByRace, p.testFiles())
-	partial, partialErr := p.testsIn(files)
-	all, allErr := p.testsIn(p.testFiles())
-	return slices.DeleteFunc(all, func(name string) bool {
-		return !slices.Contains(partial, name) && !bulkTests.MatchString(name)
-	}), errors.Join(filesErr, partialErr, allErr)
+	return p.testsIn(files)
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"reflect"
@@ -14,9 +15,17 @@ import (
 	"time"
 )
 
+// TestMain starts in the root of the repository, as the runner does.
+func TestMain(m *testing.M) {
+	if err := os.Chdir("../../.."); err != nil {
+		panic(err)
+	}
+	m.Run()
+}
+
 func TestResult(t *testing.T) {
 	step := goTest{Flags: "-tags lab", Packages: []string{"./p"}}.step("p")
-	const repeat = "CGO_ENABLED=0 go test -count=1 -tags lab -run "
+	const repeat = "CGO_ENABLED=0 SHOAL_OPTIONAL=,${SHOAL_OPTIONAL:-} go test -count=1 -tags lab -run "
 	exit := errors.New("exit status 1")
 	for name, row := range map[string]struct {
 		output   string
@@ -87,24 +96,28 @@ func TestResult(t *testing.T) {
 	}
 }
 
-// TestClassesOfSteps hangs until its timeout unless the light step and both regular steps run at the same time.
+// TestClassesOfSteps hangs until its timeout unless the light steps and all regular steps run at the same time.
 func TestClassesOfSteps(t *testing.T) {
-	t.Chdir(t.TempDir())
-	if err := os.MkdirAll(workDir, 0o755); err != nil {
-		t.Fatal(err)
-	}
-	meet := func(name string, class Class) Step {
-		return Step{Name: name, Class: class, Command: "test -e alone; touch " + name +
-			"; until [ -e a ] && [ -e b ] && [ -e c ]; do sleep 0.01; done"}
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	for i, r := range runSteps(ctx, []Step{
-		meet("a", Regular), meet("b", Light), meet("c", Regular),
-		exclusive(Step{Name: "alone", Command: "sleep 0.05; touch alone"}),
-	}) {
-		if r.Passed != 1 {
-			t.Errorf("step %d: %+v", i, r)
+	for slots, light := range map[int]int{1: 1, 2: 1, 8: 4} {
+		t.Chdir(t.TempDir())
+		if err := os.MkdirAll(workDir, 0o755); err != nil {
+			t.Fatal(err)
+		}
+		var steps []Step
+		for i := range slots + light {
+			steps = append(steps, Step{Name: strconv.Itoa(i), Command: fmt.Sprintf(
+				"test -e alone; touch s%d; until [ $(ls s* | wc -l) = %d ]; do sleep 0.01; done", i, slots+light)})
+			if i < light {
+				steps[i].Class = Light
+			}
+		}
+		steps = append(steps, exclusive(Step{Name: "alone", Command: "sleep 0.05; touch alone"}))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		for i, r := range runSteps(ctx, steps, slots) {
+			if r.Passed != 1 {
+				t.Errorf("step %d with %d slots: %+v", i, slots, r)
+			}
 		}
 	}
 }
@@ -115,15 +128,18 @@ func TestLabsDoNotInheritGOGC(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, s := range steps {
-		if strings.Contains(s.Command, labFeatures) && !strings.Contains(s.Command, "env -u GOGC") {
+		if env, _, _ := strings.Cut(s.Command, " go test "); strings.Contains(env, "GOGC") {
 			t.Errorf("the daemons of %s %s inherit GOGC: %s", s.Suite, s.Name, s.Command)
 		}
 	}
 }
 
 func TestUnknownSuiteIsRejected(t *testing.T) {
-	for _, names := range [][]string{nil, {"unit", "uint"}} {
-		if steps, err := stepsOf(names); err == nil {
+	for _, names := range [][]string{
+		nil, {"unit", "uint"}, {"shard"}, {"shard", ""}, {"shard", "0"}, {"shard", "4"}, {"shard", "1 2"},
+		{"check", "no-such-commit"}, {"check", "--all"},
+	} {
+		if steps, _, err := selectSteps(names); err == nil {
 			t.Errorf("%q selects %d steps", names, len(steps))
 		}
 	}
@@ -156,7 +172,7 @@ func TestLeftoverProcessIsKilledAndFailsTheRun(t *testing.T) {
 func TestBehaviorScriptsHaveNoConditions(t *testing.T) {
 	conditional := regexp.MustCompile(`(?m)^\[!?[a-z-]+\] .*`)
 	for name := range strings.SplitSeq(behaviorScripts, "|") {
-		archive, err := os.ReadFile("../../conformance/testdata/together/" + name + ".txtar")
+		archive, err := os.ReadFile("test/conformance/testdata/together/" + name + ".txtar")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -168,7 +184,7 @@ func TestBehaviorScriptsHaveNoConditions(t *testing.T) {
 }
 
 func TestRaceDetectorCoversTheConcurrentPackages(t *testing.T) {
-	packages, err := concurrentPackages()
+	_, packages, err := splitByConcurrency()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,8 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
-	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -22,8 +20,8 @@ const (
 	Regular Class = iota
 	// Exclusive steps run first, while no other foreground step does, usually because they use every CPU.
 	Exclusive
-	// Light steps start no containers and mostly wait, or are short. They run one at a time beside the regular steps,
-	// because they would leave the CPU of a slot idle.
+	// Light steps start no containers and mostly wait, or are short. They have their own slots beside the regular
+	// steps, because they would leave the CPU of a regular slot idle.
 	Light
 )
 
@@ -37,73 +35,40 @@ type Step struct {
 	Class  Class
 	// Nice is the nice value of a background step, and 0 for all others. Background steps start first and need no
 	// slot. Their result must not depend on real time.
-	Nice int
+	Nice  int
+	Needs Needs
+	// Tests are the selections in Command. The step fails if a part of them matches no test.
+	Tests []selection
+	// When reports whether make check runs the step. A divisible step has Narrow instead, which returns the part to
+	// run. A step with neither function runs only in CI.
+	When   Trigger
+	Narrow func(*change) (Step, bool)
 }
 
-// goTest describes a run of go test.
-type goTest struct {
-	// Env and Flags select how the tests are built and run, so they are part of the command that repeats a test.
-	Env, Flags string
-	// Require lists the features whose absence fails a test instead of skipping it.
-	Require string
-	// Run and Skip are the patterns of the flags -run and -skip.
-	Run, Skip string
-	Packages  []string
+func exclusive(s Step) Step {
+	s.Class = Exclusive
+	return s
 }
 
-// lessGC saves the compiler and the unit tests about a fifth of their CPU time.
-const lessGC = "GOGC=400"
-
-func (g goTest) step(name string) Step {
-	env := g.Env
-	if g.Require != "" {
-		env = words(env, "SHOAL_REQUIRE="+g.Require)
-	}
-	if !strings.Contains(env, "CGO_ENABLED") {
-		env = words("CGO_ENABLED=0", env)
-	}
-	command := []string{env, lessGC, "go test -json -count=1 -vet=off -timeout 15m", g.Flags}
-	// Daemons must run as they do in production, and the race detector multiplies the size of the heap.
-	if strings.Contains(g.Flags, "-tags lab") || strings.Contains(g.Flags, "-race") {
-		command = append(command, "-exec 'env -u GOGC'")
-	}
-	if g.Run != "" {
-		command = append(command, "-run", quote(g.Run))
-	}
-	if g.Skip != "" {
-		command = append(command, "-skip", quote(g.Skip))
-	}
-	return Step{Name: name, Command: words(append(command, g.Packages...)...), Repeat: func(pkg, test string) string {
-		return words(env, "go test -count=1", g.Flags, "-run", quote(testPattern(test)), relative(pkg))
-	}}
+func light(s Step) Step {
+	s.Class = Light
+	return s
 }
 
-// words joins the parts of a command that are not empty.
-func words(parts ...string) string {
-	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), " ")
+func (s Step) when(trigger Trigger) Step {
+	s.When = trigger
+	return s
 }
 
-// quote returns text as one word of a shell command.
-func quote(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }
-
-// relative returns the directory of a package of this module.
-func relative(pkg string) string { return "./" + strings.TrimPrefix(pkg, "shoal/") }
-
-// testPattern returns the value of -run that selects exactly one test, or every test if the name is empty.
-func testPattern(test string) string {
-	if test == "" {
-		return "."
-	}
-	levels := strings.Split(test, "/")
-	for i, level := range levels {
-		levels[i] = "^" + regexp.QuoteMeta(level) + "$"
-	}
-	return strings.Join(levels, "/")
+func (s Step) needs(packages, targets string) Step {
+	s.Needs = Needs{packages, targets}
+	return s
 }
 
 // logFile returns the file with the complete output of the step.
 func (s Step) logFile() string {
-	return filepath.Join(workDir, s.Suite+"-"+strings.NewReplacer("/", "-", " ", "-").Replace(s.Name)+".log")
+	name := strings.NewReplacer("/", "-", " ", "-", "(", "", ")", "").Replace(s.Name)
+	return filepath.Join(workDir, s.Suite+"-"+name+".log")
 }
 
 func (s Step) run(ctx context.Context, priorities *backgroundGroups) Result {

@@ -1,168 +1,126 @@
 package main
 
 import (
-	"errors"
-	"os"
+	"fmt"
 	"regexp"
 	"slices"
-	"strings"
 )
 
 // Suite is a named group of steps.
 type Suite struct {
 	Name, Description string
-	Steps             func() ([]Step, error)
+	// Shard is the part of CI that runs the suite, from 1 to shards. It is 0 for a suite that CI does not run.
+	Shard int
+	// Needs applies to the steps that declare no needs of their own.
+	Needs Needs
+	Steps func() ([]Step, error)
 }
+
+// shards is the number of parts of CI. Each part takes about the same CPU time.
+const shards = 3
+
+var (
+	needsLinter = Needs{Targets: golangci}
+	needsLab    = Needs{"run", "build"}
+	needsCLI    = Needs{"run cli", "build"}
+)
 
 // suites lists the suites in the order in which their steps start. The longest steps on labs come first, so that the
 // short steps fill the slots at the end.
 var suites = []Suite{
-	{"lint", "golangci-lint on the main module", fixed([]Step{lintStep(".")})},
-	{"rules", "the project's own rules, which the suite unit also runs", fixed(ruleSteps())},
-	{"lint-extra", "linters for the web UI, eBPF and the test clients", fixed(extraLintSteps())},
-	{"builder", "linters and unit tests of the module cmd/shoal-build", fixed(builderSteps())},
-	{"cli", "a cluster of three hosts, driven by the docker CLI", fixed(cliSteps())},
-	{"unit", "go test ./...", unitSteps},
-	{"race", "the race detector on the concurrent packages and on a cluster", raceSteps},
-	{"upgrade", "rolling upgrades under load from each released version", fixed(upgradeSteps())},
-	{"e2e", "clusters that serve traffic while their components fail", fixed(e2eSteps())},
-	{"sim", "many nodes in one process, with faults", fixed(simSteps())},
-	{"conformance", "an old docker CLI and other API clients", fixed(conformanceSteps())},
-	{"webui", "the web UI in Chromium", fixed(webUISteps())},
-	{"integration", "packages on the real kernel and containerd", integrationSteps},
-	{"soak", "two minutes of all features together, with faults", fixed(soakSteps())},
-	{"demo", "the script of make demo", fixed(demoSteps())},
-	{"clients", "netctl builds for macOS and Windows", fixed(clientSteps())},
-	{"extra", "slow tests that CI leaves out", fixed(extraSteps())},
-	{"vm", "tests that need IPVS or WireGuard, in QEMU", fixed(vmSteps(machines))},
-	{"vm-extra", "more tests in QEMU", fixed(vmSteps(moreMachines))},
+	{"lint", "golangci-lint on the main module", 1, needsLinter, fixed(lintStep(".").when(always))},
+	{"rules", "the project's own rules, which the suite unit also runs", 0, Needs{}, fixed(ruleStep())},
+	{"lint-extra", "linters for the web UI, eBPF and the test clients", 1, needsLinter, fixed(extraLintSteps()...)},
+	{"builder", "linters and unit tests of the module cmd/shoal-build", 1, needsLinter, fixed(builderSteps()...)},
+	{"cli", "a cluster of three hosts, driven by the docker CLI", 3, needsCLI, fixed(cliSteps()...)},
+	{"unit", "go test ./...", 1, Needs{Packages: "run cli"}, unitSteps},
+	{"race", "the race detector on the concurrent packages and on a cluster", 2, Needs{Packages: "run cli race"},
+		raceSteps},
+	{"upgrade", "rolling upgrades under load from each released version", 2, needsLab, fixed(upgradeStep())},
+	{"e2e", "clusters that serve traffic while their components fail", 2, Needs{"run bench migration", "build"},
+		fixed(e2eSteps()...)},
+	{"sim", "many nodes in one process, with faults", 1, Needs{}, fixed(simStep())},
+	{"conformance", "an old docker CLI and other API clients", 3, Needs{"run conformance", "build builder"},
+		fixed(conformanceSteps()...)},
+	{"webui", "the web UI in Chromium", 2, Needs{"run page", "build"}, fixed(webUIStep())},
+	{"integration", "packages on the real kernel and containerd", 3,
+		Needs{"run cli bench migration tutorial servers tunnel", "build"}, integrationSteps},
+	{"soak", "the riskiest operations and faults, with all features together", 1, needsLab, fixed(soakStep())},
+	{"demo", "the script of make demo", 3, needsLab, fixed(demoStep())},
+	{"clients", "netctl builds for macOS and Windows", 1, Needs{}, fixed(clientStep())},
+	{"extra", "slow tests that CI leaves out", 0, Needs{"run conformance bench", "build"}, fixed(extraSteps()...)},
+	{"vm", "tests that need IPVS or WireGuard, in QEMU", 1, needsVM, fixed(vmSteps(machines)...)},
+	{"vm-extra", "more tests in QEMU", 0, needsVM, fixed(vmSteps(moreMachines)...)},
 }
 
-func fixed(steps []Step) func() ([]Step, error) { return func() ([]Step, error) { return steps, nil } }
-
-func exclusive(s Step) Step {
-	s.Class = Exclusive
-	return s
+// list returns the steps of the suite.
+func (s Suite) list() (steps []Step, err error) {
+	own, err := s.Steps()
+	if err != nil {
+		return nil, fmt.Errorf("list the steps of suite %s: %w", s.Name, err)
+	}
+	for _, step := range own {
+		if step.Suite = s.Name; step.Needs == (Needs{}) {
+			step.Needs = s.Needs
+		}
+		steps = append(steps, step)
+	}
+	return steps, nil
 }
 
-func light(s Step) Step {
-	s.Class = Light
-	return s
-}
+func fixed(steps ...Step) func() ([]Step, error) { return func() ([]Step, error) { return steps, nil } }
 
 // lintStep runs golangci-lint on the module in a directory.
 func lintStep(dir string) Step {
 	return Step{Name: "golangci-lint", Command: "test/lint/golangci " + dir, Nice: lowestPriority}
 }
 
-func ruleSteps() []Step {
-	return []Step{goTest{Packages: []string{"./test/lint/..."}}.step("architecture and names")}
+func ruleStep() Step {
+	return goTest{Skip: generatedTest, Packages: []string{"./test/lint/..."}}.step("architecture and names")
 }
 
 func extraLintSteps() []Step {
+	web := Step{Name: "web UI", Command: "cmd/netctl/ui/web/build check"}
+	objects := goTest{Run: generatedTest, Packages: []string{"./test/lint"}}.step("eBPF objects")
+	// The module has only a main function around the docker CLI, which takes minutes to analyze.
+	format := Step{Name: "gofmt", Command: "! gofmt -l test/conformance/cli | grep ."}
 	return []Step{
-		light(Step{Name: "web UI", Command: "cmd/netctl/ui/web/build check"}),
-		light(goTest{Require: "clang", Run: generatedTest, Packages: []string{"./test/lint"}}.step("eBPF objects")),
-		lintStep("test/conformance/goclient"),
-		// The module has only a main function around the docker CLI, which takes minutes to analyze.
-		light(Step{Name: "gofmt", Command: "! gofmt -l test/conformance/cli | grep ."}),
+		light(web.when(onPaths("cmd/netctl/ui/web")).needs("page", "")),
+		light(objects.when(onEBPF).needs("bpf", "")),
+		lintStep("test/conformance/goclient").when(onPaths("test/conformance/goclient")),
+		light(format.when(onPaths("test/conformance/cli"))),
 	}
 }
 
 func builderSteps() []Step {
-	const tests = lessGC + " CGO_ENABLED=0 go test -C cmd/shoal-build -json -count=1 -vet=off ./..."
-	return []Step{lintStep("cmd/shoal-build"), {Name: "unit tests", Command: tests, Nice: lowestPriority}}
+	changed := func(c *change) bool { return c.builder }
+	tests := words(lessGC, optional(""), "CGO_ENABLED=0 go test -C cmd/shoal-build -json -count=1 -vet=off ./...")
+	return []Step{
+		lintStep("cmd/shoal-build").when(changed),
+		{Name: "unit tests", Command: tests, Nice: lowestPriority, When: changed},
+	}
 }
 
 // generatedTest compiles the eBPF programs. The suite lint-extra runs it, because it requires clang.
 const generatedTest = "^TestGenerated$"
 
-// unitSteps runs all unit tests. With SHOAL_RACE_FOLLOWS, it leaves out those that the suite race runs in full.
-func unitSteps() ([]Step, error) {
-	tests := goTest{Env: fixedSeed, Flags: "-p 4", Skip: generatedTest, Packages: []string{"./..."}}
-	if os.Getenv("SHOAL_RACE_FOLLOWS") == "" {
-		return []Step{tests.step("packages")}, nil
-	}
-	all, allErr := listPackages("shoal/...")
-	concurrent, err := concurrentPackages()
-	err = errors.Join(err, allErr)
-	tests.Packages = nil
-	rest, names := tests, []string(nil)
-	rest.Flags = "-p 2" // each of these tests uses a whole CPU
-	for _, p := range all {
-		if !slices.ContainsFunc(concurrent, func(c goPackage) bool { return c.Dir == p.Dir }) {
-			tests.Packages = append(tests.Packages, relative(p.ImportPath))
-			continue
-		}
-		own, ownErr := p.testsBesideRace()
-		if err = errors.Join(err, ownErr); len(own) > 0 {
-			rest.Packages, names = append(rest.Packages, relative(p.ImportPath)), append(names, own...)
-		}
-	}
-	return []Step{tests.step("sequential packages"), rest.only(anyOf(names)).step("properties and limits")}, err
+// labTest describes the tests of one package that have the build tag lab.
+func labTest(pkg string) goTest {
+	return goTest{Flags: "-tags lab", Optional: vmFeatures + "," + optionalPrograms, Packages: []string{pkg}}
 }
 
-// labFeatures lists what every test on a lab needs.
-const labFeatures = "root,netns,vxlan,nft,containerd"
-
-// labTest describes the tests of one package that have the build tag lab. They require labFeatures and features.
-func labTest(pkg, features string) goTest {
-	return goTest{Flags: "-tags lab", Require: strings.Trim(labFeatures+","+features, ","), Packages: []string{pkg}}
-}
-
-func (g goTest) only(pattern string) goTest {
-	g.Run = pattern
-	return g
-}
-
-func (g goTest) except(pattern string) goTest {
-	g.Skip = pattern
-	return g
-}
-
-func (g goTest) with(env string) goTest {
-	g.Env = env
-	return g
-}
-
-// bulkTests matches tests of size and load limits. The race detector makes them about ten times slower, so they would
-// measure the detector. The suite unit runs them.
-var bulkTests = regexp.MustCompile("^Test(AFloodOfBodiesIsCheap|AssignmentOfAnySize|EveryRouteBoundsBodies|" +
-	"ExecsAreBounded|FullNetwork|LargeEntriesAreBounded|LargestService|LimitsOfStoredObjects|RestoreInBatches|" +
-	"NothingWaitsForAWrongClock|StoredValuesStay)$")
-
-// fixedSeed gives the property tests the same inputs in every run, unless the caller sets another seed.
-const fixedSeed = "RAPID_SEED=${RAPID_SEED:-1}"
-
-func raceSteps() ([]Step, error) {
-	packages := goTest{
-		Env:   "CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 RAPID_CHECKS=5 " + fixedSeed,
-		Flags: "-race -p 3", Skip: bulkTests.String(),
-	}
-	concurrent, err := concurrentPackages()
-	for _, p := range concurrent {
-		packages.Packages = append(packages.Packages, relative(p.ImportPath))
-	}
-	cluster := labTest("./test/e2e", "").with(`SHOAL_LAB_DAEMON="$PWD/bin/race/shoald" SHOAL_LAB_PATIENCE=3`)
-	return []Step{
-		exclusive(packages.step("packages")),
-		// The suite e2e uses the same lab, so one of the two steps would only wait in its slot.
-		exclusive(cluster.only("^TestLab$/^(Mesh|Names|ScaleUpDown|LeaderKilled)$").step("cluster")),
-	}, err
-}
-
-func conformanceTest(features string) goTest {
-	g := labTest("./test/conformance", "docker-cli,docker-registry,"+features)
+func conformanceTest() goTest {
+	g := labTest("./test/conformance")
 	g.Flags += " -parallel 8"
 	return g
 }
 
 // cliSteps has two steps, because the node scripts take longer and mostly wait. The next suite starts in the meantime.
 func cliSteps() []Step {
-	tests := conformanceTest("")
+	changed := either(onRebuild("cmd/shoald", "cmd/netctl", "test/framework/labtest"), onPaths("test/conformance"))
 	return []Step{
-		tests.only("^TestNodeScripts$").step("node scripts"),
-		tests.only("^TestScripts$/^newest$").step("scripts"),
+		conformanceTest().only("^TestNodeScripts$").step("node scripts").when(changed),
+		conformanceTest().only("^TestScripts$/^newest$").step("scripts").when(changed),
 	}
 }
 
@@ -173,68 +131,82 @@ const behaviorScripts = "attachable|jobs|place|rotate|scale|sight|trouble|volume
 // conformanceSteps leaves out the tests that make stacks and make test-builder run. It also leaves out the CLI in
 // PATH, which differs between machines. The newest and the oldest CLI together run every line of the scripts.
 func conformanceSteps() []Step {
-	rest := conformanceTest("docker-clients,shoal-build")
 	newestOnly := "^TestScripts$/^debian$/^together$/^(" + behaviorScripts + ")$"
+	// The suite cli runs the scripts in these directories.
+	changed := func(c *change) bool {
+		return slices.ContainsFunc(c.files, func(file string) bool {
+			return within(file, []string{"test/conformance"}) &&
+				!within(file, []string{"test/conformance/testdata/together", "test/conformance/testdata/alone"})
+		})
+	}
 	return []Step{
-		rest.only("^TestScripts$/^debian$").except(newestOnly).step("docker 20.10"),
-		rest.except("^Test(Scripts|NodeScripts|Stacks|NFS|Build)$|" + ansibleTest).step("clients"),
+		conformanceTest().only("^TestScripts$/^debian$").except(newestOnly).step("docker 20.10"),
+		conformanceTest().except("^Test(Scripts|NodeScripts|Stacks|NFS|Build)$|" + ansibleTest).step("clients").
+			when(changed),
 	}
 }
 
 // These tests are slow, so they run in the suite extra, outside CI.
 const (
 	ansibleTest           = "^TestClients$/^all$/^ansible$"
-	nativeSnapshotterTest = "^TestSuiteWithoutOverlay$"
+	nativeSnapshotterTest = "TestSuiteWithoutOverlay"
 )
 
 func extraSteps() []Step {
 	return []Step{
-		labTest("./bench/engine", kernelFeatures).step("bench/engine"),
-		labTest("./bench/mesh", kernelFeatures).step("bench/mesh"),
-		conformanceTest("docker-clients").only(ansibleTest).step("ansible"),
-		labTest("./node/runtime/containerd", "").only(nativeSnapshotterTest).step("native snapshotter"),
+		labTest("./bench/engine").step("bench/engine"),
+		labTest("./bench/mesh").step("bench/mesh"),
+		conformanceTest().only(ansibleTest).step("ansible"),
+		labTest("./node/runtime/containerd").only(testPattern(nativeSnapshotterTest)).step("native snapshotter"),
 	}
 }
-
-// kernelFeatures lists what the suites e2e and integration require of the machine.
-const kernelFeatures = "bridge,haproxy,xfs,ext4,socket-hooks,fast-path"
 
 func e2eSteps() []Step {
-	e2e := labTest("./test/e2e", kernelFeatures)
+	e2e := labTest("./test/e2e")
 	return []Step{
-		e2e.only("^TestLab$").step("shared lab"), e2e.except("^TestLab$").step("special labs"),
-		labTest("./test/system/migrate", "dockerd").only("^TestOneService$").step("migration"),
+		e2e.only("^TestLab$").step("shared lab").when(onPaths("test/e2e")),
+		e2e.except("^TestLab$").step("special labs").when(onPaths("test/e2e")),
+		labTest("./test/system/migrate").only("^TestOneService$").step("migration").
+			when(onPaths("test/system/migrate", "cmd/netctl/migrate")),
 	}
 }
 
-// upgradeSteps runs alone. No request may be lost, and a stopping task has only one second to accept its last
+// upgradeStep runs alone. No request may be lost, and a stopping task has only one second to accept its last
 // connections.
-func upgradeSteps() []Step { return []Step{exclusive(labTest("./test/upgrade", "").step("releases"))} }
-
-// simSteps leaves TestLarge to make sim.
-func simSteps() []Step {
-	tests := goTest{Require: "simulation", Skip: "^TestLarge$", Packages: []string{"./test/sim"}}
-	return []Step{tests.with("SHOAL_SIM=short SHOAL_SIM_SEED=${SHOAL_SIM_SEED:-1}").step("short")}
+func upgradeStep() Step {
+	tests := labTest("./test/upgrade")
+	step := exclusive(tests.step("releases"))
+	step.Narrow = func(c *change) (Step, bool) {
+		return tests.only("^TestUpgrade$/^newest$").step(""), c.storedTypes || c.edited["test/upgrade"]
+	}
+	return step
 }
 
-// soakSteps runs alone, because planned operations may lose no request.
-func soakSteps() []Step {
-	tests := labTest("./test/soak", "ext4,clock").only("^TestSoak$")
-	return []Step{exclusive(tests.with("SHOAL_SOAK_SEED=${SHOAL_SOAK_SEED:-1}").step("short"))}
+// simStep leaves TestLarge to make sim.
+func simStep() Step {
+	tests := goTest{Skip: "^TestLarge$", Packages: []string{"./test/sim"}}
+	return tests.with("SHOAL_SIM=short SHOAL_SIM_SEED=${SHOAL_SIM_SEED:-1}").step("short").when(onPaths("test/sim"))
 }
 
-// demoSteps runs alone for the same reason. Its lab does not conflict with that of make lab.
-func demoSteps() []Step {
+// soakStep runs alone, because planned operations may lose no request.
+func soakStep() Step {
+	tests := labTest("./test/soak").only("^TestRiskiestSteps$")
+	return exclusive(tests.step("riskiest steps").when(onPaths("test/soak")))
+}
+
+// demoStep runs alone for the same reason. Its lab does not conflict with that of make lab.
+func demoStep() Step {
 	const command = "LAB=/run/shoal-demo test/tools/demo/run -prefix demo -subnet 10.96.255.0/24"
-	return []Step{exclusive(Step{Name: "script", Command: command})}
+	return exclusive(Step{Name: "script", Command: command, When: onPaths("test/tools/demo")})
 }
 
-func clientSteps() []Step {
-	return []Step{{Name: "macOS and Windows", Command: "make clients", Nice: lowestPriority}}
+func clientStep() Step {
+	return Step{Name: "macOS and Windows", Command: "make clients", Nice: lowestPriority}
 }
 
-func webUISteps() []Step {
-	return []Step{labTest("./test/integration/webui", "busybox,browser,docker-registry").step("browser")}
+func webUIStep() Step {
+	return labTest("./test/integration/webui").step("browser").
+		when(onPaths("cmd/netctl/ui/web", "test/integration/webui"))
 }
 
 // ownSuite lists the packages with lab tests that another suite or a make target runs.
@@ -251,22 +223,21 @@ var lightPackages = regexp.MustCompile(`^\./(dataplane/|overlay/|node/(plan|reso
 // integrationSteps returns one step for each other package that has tests with the build tag lab. The step runs only
 // those tests, because the suite unit runs the others.
 func integrationSteps() (steps []Step, err error) {
-	packages, err := listPackages("-tags", "lab", "shoal/...")
+	packages, err := labPackages()
 	if err != nil {
 		return nil, err
 	}
 	for _, p := range packages {
-		files, filesErr := p.filesWith(labConstraint, p.testFiles())
-		tests, err := p.testsIn(files)
-		if err := errors.Join(filesErr, err); err != nil {
+		tests, err := p.labTests()
+		if err != nil {
 			return nil, err
 		}
+		tests = slices.DeleteFunc(tests, func(name string) bool { return name == nativeSnapshotterTest })
 		dir := relative(p.ImportPath)
 		if len(tests) == 0 || slices.Contains(ownSuite, dir) {
 			continue
 		}
-		step := labTest(dir, kernelFeatures+",redis,dockerd,servers,ufw,wireguard-go").with(fixedSeed).
-			only(anyOf(tests)).except(nativeSnapshotterTest).step(dir[2:])
+		step := labTest(dir).with(fixedSeed).only(anyOf(tests)).step(p.dir()).when(onLabTests(p.dir()))
 		if lightPackages.MatchString(dir) {
 			step = light(step)
 		}
@@ -274,5 +245,3 @@ func integrationSteps() (steps []Step, err error) {
 	}
 	return steps, nil
 }
-
-var labConstraint = regexp.MustCompile(`(?m)^//go:build (.* )?lab\b`)

@@ -13,7 +13,9 @@ import (
 type Result struct {
 	Suite, Step string
 	Passed      int
-	Failures    []Failure
+	// Cached is the number of packages whose results came from Go's test cache.
+	Cached   int
+	Failures []Failure
 	// Skips counts the skipped tests by the feature that they need.
 	Skips map[string]int
 	// Attributes has the measurements that tests passed to testing.T.Attr.
@@ -42,7 +44,7 @@ func (r Result) progress() string {
 	if len(r.Failures) > 0 {
 		status = "FAIL"
 	}
-	return fmt.Sprintf("%-4s  %-12s %-32s %5.0f s %5.0f s CPU\n", status, r.Suite, r.Step, r.Elapsed.Seconds(),
+	return fmt.Sprintf("%-4s  %-12s %-34s %5.0f s %5.0f s CPU\n", status, r.Suite, r.Step, r.Elapsed.Seconds(),
 		r.CPU.Seconds())
 }
 
@@ -58,6 +60,7 @@ func sum(results []Result, suite string) Result {
 			continue
 		}
 		total.Passed += r.Passed
+		total.Cached += r.Cached
 		total.CPU += r.CPU
 		total.Failures = append(total.Failures, r.Failures...)
 		total.Attributes = append(total.Attributes, r.Attributes...)
@@ -80,6 +83,9 @@ func summarize(w io.Writer, results []Result, leftovers []string, elapsed time.D
 	total := sum(results, "")
 	for _, line := range total.Attributes {
 		fmt.Fprintln(w, "Measured:", line)
+	}
+	if total.Cached > 0 {
+		fmt.Fprintln(w, "Packages with results from Go's test cache:", total.Cached)
 	}
 	var features []string
 	for _, feature := range slices.Sorted(maps.Keys(total.Skips)) {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
@@ -15,8 +16,7 @@ type machine struct {
 	tests []selection
 }
 
-// selection is some tests of a package, by the patterns of go test's flags -run and -skip.
-type selection struct{ path, run, skip string }
+var needsVM = Needs{"run vm", "build"}
 
 // rtnlFeatureTests matches the tests of overlay/rtnl that need WireGuard or ipvlan.
 const rtnlFeatureTests = "^TestLab(WireGuard.*|NothingInTheClear|Subinterfaces)$"
@@ -61,6 +61,7 @@ var moreMachines = []machine{
 		{"./overlay/rtnl", ".", "^TestCost|" + rtnlFeatureTests},
 		{"./overlay/fastpath", "^TestLabUnderlay6$/^filters$/^programs_at_the_server$", ""},
 		{"./dataplane/ipvs", ipv6Packets, ""},
+		{"./test/integration/ports", "^TestLab(Flood|Rules)$/^(full_table|a_queue)$", ""},
 	}},
 	// This machine adds an encrypted network behind NAT and inside a VPN.
 	{"underlays", "", []selection{{"./test/e2e", "^TestUnderlays$", ""}}},
@@ -79,13 +80,25 @@ func vmSteps(machines []machine) (steps []Step) {
 		repeat := func(pkg, test string) string {
 			return machine{m.name, m.env, []selection{{relative(pkg), testPattern(test), ""}}}.command(false)
 		}
-		steps = append(steps, Step{Name: m.name, Command: m.command(true), Repeat: repeat, Nice: nice})
+		narrow := func(c *change) (Step, bool) {
+			part := m.affectedBy(c)
+			return Step{Command: part.command(true), Tests: part.tests}, len(part.tests) > 0
+		}
+		steps = append(steps,
+			Step{Name: m.name, Command: m.command(true), Tests: m.tests, Repeat: repeat, Narrow: narrow, Nice: nice})
 	}
 	return steps
 }
 
-// vmFeatures lists what Debian's kernel must provide.
-const vmFeatures = "root,netns,vxlan,nft,bridge,ipvs,ipvlan,sctp,wireguard,nfs,socket-hooks,fast-path"
+// affectedBy returns the machine with only the tests of the packages that a change edits. Emulation is too slow for
+// their dependents, and for clusters.
+func (m machine) affectedBy(c *change) machine {
+	m.tests = slices.DeleteFunc(slices.Clone(m.tests), func(s selection) bool {
+		dir := path.Clean(s.path)
+		return !c.edited[dir] || strings.HasPrefix(dir, "test/")
+	})
+	return m
+}
 
 // command returns the shell command that builds the tests and runs them in a virtual machine, with the output of go
 // test -json or with plain output. The machine's clock counts instructions, so a busy host does not slow the tests
@@ -109,7 +122,7 @@ func (m machine) command(events bool) string {
 	if events {
 		build = append(build, "&& go build -o "+dir+"/ cmd/test2json")
 	}
-	vm := "test/tools/vm/run --count --timeout 2400 --env SHOAL_LAB_PATIENCE=5 --env SHOAL_REQUIRE=" + vmFeatures
+	vm := "test/tools/vm/run --count --timeout 2400 --env SHOAL_LAB_PATIENCE=5 --env SHOAL_OPTIONAL="
 	if m.env != "" {
 		vm += " --env " + m.env
 	}
