@@ -27,7 +27,7 @@ var (
 	duration    = flag.Duration("time", 2*time.Minute, "time after which no further step begins")
 	stepList    = flag.String("steps", "", "steps to run instead of generated steps")
 	withFaults  = flag.Bool("faults", true, "generate faults and restarts")
-	fromRelease = flag.Bool("from-release", false, "start on the previous protocol version, undo an upgrade, and upgrade")
+	fromRelease = flag.Bool("from-release", false, "start on the previous protocol, undo an upgrade, and upgrade")
 	tunnel      = flag.Bool("tunnel", false, "make a worker a tunnel node before the generated steps")
 	shrink      = flag.Bool("shrink", false, "after a failure, search for fewer steps that break the same invariant")
 	subnet      = flag.Int("lab", 0, "number of the lab, for concurrent runs")
