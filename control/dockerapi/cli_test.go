@@ -68,6 +68,15 @@ func (d *cli) must(args ...string) string {
 	return out
 }
 
+// major returns the major version of the client.
+func (d *cli) major() (version int) {
+	d.Helper()
+	if _, err := fmt.Sscanf(d.must("--version"), "Docker version %d.", &version); err != nil {
+		d.Fatalf("parse the output of docker --version: %v", err)
+	}
+	return version
+}
+
 func (d *cli) prints(want string, args ...string) {
 	d.Helper()
 	if out := d.must(args...); out != want {
@@ -149,8 +158,11 @@ func (d *cli) service() {
 		d.Errorf("service ps:\n%s", ps)
 	}
 	d.prints(ps, "node", "ps", "self", "--format", "{{.Name}} {{.Node}} {{.DesiredState}}")
-	if out := d.must("service", "inspect", "--pretty", "web"); !strings.Contains(out, "Networks: app") {
-		d.Errorf("service inspect --pretty:\n%s", out)
+	// Version 29 discards the name that it has looked up, and prints the ID.
+	networkID := d.must("network", "inspect", "-f", "{{.ID}}", "app")
+	text := d.must("service", "inspect", "--pretty", "web")
+	if !strings.Contains(text, "Networks: app") && (d.major() < 29 || !strings.Contains(text, "Networks: "+networkID)) {
+		d.Errorf("service inspect --pretty:\n%s", text)
 	}
 	d.must("service", "scale", "-d", "web=5")
 	d.must("service", "update", "-d", "--no-resolve-image", "--image", "shoal/whoami:v2", "web")
@@ -223,5 +235,7 @@ func TestDockerCLIOfOldVersions(t *testing.T) {
 		d.prints(name, "service", "ls", "-f", "name="+name, "--format", "{{.Name}}")
 	}
 	t.Setenv("DOCKER_API_VERSION", "1.60")
-	d.fails("client version 1.60 is too new. Maximum supported API version is 1.56", "service", "ls")
+	if d.major() < 29 { // version 29 negotiates a lower version instead
+		d.fails("client version 1.60 is too new. Maximum supported API version is 1.56", "service", "ls")
+	}
 }
