@@ -25,7 +25,7 @@ GOLANGCI := .cache/tools/golangci-lint
 build build-race clients builder $(GOLANGCI): export GOGC := 400
 
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' Makefile
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' Makefile
 
 setup:
 	@$(PACKAGES) run
@@ -82,31 +82,31 @@ $(GOLANGCI): test/lint/tools/go.mod test/lint/tools/go.sum
 	@touch $@
 
 # The runner installs and builds what its suites need.
-lint: ## golangci-lint and the project's own rules
+lint: ## run golangci-lint and the project's own rules
 	$(RUNNER) lint rules
 
-check: ## the linters and tests that your changes affect; BASE=COMMIT selects what to compare with
+check: ## run the linters and tests that your changes affect; BASE=COMMIT selects what to compare with
 	SHOAL_RACE_FOLLOWS=1 $(RUNNER) check "$$BASE"
 
-test-unit: ## the unit tests; needs only Go
+test-unit: ## run the unit tests; needs only Go
 	go test ./...
 
-test: ## linters, unit tests, and a cluster of three hosts driven by the docker CLI
+test: ## run the linters, unit tests, and a cluster of three hosts driven by the docker CLI
 	$(RUNNER) lint cli unit
 
-test-race: ## the concurrent packages and a cluster under the race detector
+test-race: ## test the concurrent packages and a cluster under the race detector
 	$(RUNNER) race
 
-test-e2e: ## clusters driven by the docker CLI, and clusters under traffic while components fail
+test-e2e: ## test clusters driven by the docker CLI, and clusters under traffic while components fail
 	$(RUNNER) cli e2e
 
-test-long: ## what CI runs after make test; installs QEMU, Chromium and clang
+test-long: ## run the rest of CI after make test; installs QEMU, Chromium and clang
 	$(RUNNER) lint-extra builder race e2e conformance upgrade sim webui integration soak demo clients vm
 
-test-shard: ## a third of CI; SHARD is 1, 2 or 3
+test-shard: ## run a third of CI; SHARD is 1, 2 or 3
 	SHOAL_RACE_FOLLOWS=1 $(RUNNER) shard "$$SHARD"
 
-test-all: ## every test with random seeds; it omits the parts that have passed at this commit
+test-all: ## run every test that has not passed at this commit; PARTS and SEED are optional
 	go run ./test/tools/testall $(PARTS)
 
 test-status: ## list which parts of test-all have passed at which commit

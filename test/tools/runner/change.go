@@ -28,13 +28,14 @@ type change struct {
 // changedFiles returns the files that differ between a commit and the working tree, including untracked files. The
 // default commit is the one at which the branch left its upstream branch, or else HEAD.
 func changedFiles(base string) (files []string, commit string, err error) {
-	if base != "" {
-		commit, err = output("git", "rev-parse", "--verify", "--end-of-options", base+"^{commit}")
-	} else if commit, err = output("git", "merge-base", "HEAD", "@{upstream}"); err != nil {
-		commit, err = output("git", "rev-parse", "--verify", "HEAD")
+	if base == "" {
+		if base, err = output("git", "merge-base", "HEAD", "@{upstream}"); err != nil {
+			base = "HEAD"
+		}
 	}
+	commit, err = output("git", "rev-parse", "--verify", "--end-of-options", strings.TrimSpace(base)+"^{commit}")
 	if err != nil {
-		return nil, "", fmt.Errorf("find the base commit: set BASE to a commit of this repository: %w", err)
+		return nil, "", fmt.Errorf("unknown commit %q (%w): set BASE to a commit of this repository", base, err)
 	}
 	commit = strings.TrimSpace(commit)
 	// Without --no-renames, git would omit the old path of a moved file.

@@ -1,7 +1,7 @@
 package main
 
 import (
-	"fmt"
+	"cmp"
 	"path"
 	"slices"
 	"strings"
@@ -10,7 +10,11 @@ import (
 // Trigger reports whether make check runs a step for a change.
 type Trigger func(*change) bool
 
-func always(*change) bool { return true }
+// onGoCode selects a step if a Go file has changed, or anything else that the Go linters depend on.
+func onGoCode(c *change) bool {
+	return c.touches("go.mod", "go.sum", ".golangci.yml", "test/lint/golangci", "test/lint/tools") ||
+		slices.ContainsFunc(c.files, func(file string) bool { return path.Ext(file) == ".go" })
+}
 
 func onPaths(paths ...string) Trigger { return func(c *change) bool { return c.touches(paths...) } }
 
@@ -66,24 +70,45 @@ func onLabTests(dir string) Trigger {
 
 // checkSteps returns those of the steps that a change selects, and a description of the others.
 func checkSteps(all []Step, c *change) (steps []Step, omitted string) {
-	left := map[string][]string{}
-	for _, step := range all {
-		part, selected := step.part(c)
-		if !selected {
-			left[step.Suite] = append(left[step.Suite], step.Name)
-			continue
+	var whole []string
+	for _, suite := range suites {
+		var left []string
+		selected := 0
+		for _, step := range all {
+			if step.Suite != suite.Name {
+				continue
+			}
+			part, ok := step.part(c)
+			if ok {
+				steps, selected = append(steps, part), selected+1
+			}
+			if !ok || part.Command != step.Command {
+				left = append(left, cmp.Or(step.Rest, step.Name))
+			}
 		}
-		steps = append(steps, part)
-		if part.Command != step.Command {
-			left[step.Suite] = append(left[step.Suite], "the rest of "+step.Name)
+		if selected == 0 && len(left) > 0 {
+			whole = append(whole, suite.Name)
+		} else if len(left) > 0 {
+			omitted += wrapList("In "+suite.Name, slices.Compact(left))
 		}
 	}
-	for _, suite := range suites {
-		if names := left[suite.Name]; names != nil {
-			omitted += fmt.Sprintf("  %-12s %s\n", suite.Name, strings.Join(names, ", "))
-		}
+	if len(whole) > 0 {
+		omitted = wrapList("Whole suites", whole) + omitted
 	}
 	return steps, omitted
+}
+
+// wrapList returns a titled list as indented lines that fit a terminal.
+func wrapList(title string, items []string) (text string) {
+	const width = 100
+	line := "  " + title + ":"
+	for _, item := range items {
+		if len(line)+len(item)+2 > width {
+			text, line = text+line+"\n", "   "
+		}
+		line += " " + item + ","
+	}
+	return text + strings.TrimSuffix(line, ",") + "\n"
 }
 
 // stepsOfCI returns the steps of all shards.

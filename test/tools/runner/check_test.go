@@ -18,11 +18,12 @@ func TestCheckSelectsAffectedTests(t *testing.T) {
 	const cluster, upgrade = "race cluster:", "^TestUpgrade$/^newest$"
 	for file, row := range map[string]struct{ runs, omits []string }{
 		"docs/reference/metrics.md": {
-			runs:  []string{"lint golangci-lint:", "./test/lint ", "./node/metrics "},
-			omits: []string{cluster, "cli scripts:", "integration ", "./control/scheduler "},
+			runs:  []string{"./test/lint ", "./node/metrics "},
+			omits: []string{"golangci", cluster, "cli scripts:", "integration ", "./control/scheduler "},
 		},
 		"control/scheduler/new_test.go": {
-			runs: []string{"./control/scheduler "}, omits: []string{cluster, "cli scripts:", "./control/leader "},
+			runs:  []string{"lint golangci-lint:", "./control/scheduler "},
+			omits: []string{cluster, "cli scripts:", "./control/leader "},
 		},
 		"control/scheduler/deleted.go": {
 			runs:  []string{"./control/scheduler ", "./control/leader ", cluster, "cli scripts:"},
@@ -55,7 +56,7 @@ func TestCheckSelectsAffectedTests(t *testing.T) {
 				t.Errorf("%s selects %q: %t", file, part, !want)
 			}
 		}
-		if !strings.Contains(omitted, "riskiest steps") || strings.Contains(omitted, "lint         golangci-lint") {
+		if !strings.Contains(omitted, " soak,") || strings.Contains(omitted, " unit,") {
 			t.Errorf("%s omits:\n%s", file, omitted)
 		}
 	}

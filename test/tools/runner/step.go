@@ -43,6 +43,8 @@ type Step struct {
 	// run. A step with neither function runs only in CI.
 	When   Trigger
 	Narrow func(*change) (Step, bool)
+	// Rest describes what Narrow leaves out.
+	Rest string
 }
 
 func exclusive(s Step) Step {

@@ -2,8 +2,10 @@ package main
 
 import (
 	"fmt"
+	"path"
 	"regexp"
 	"slices"
+	"strings"
 )
 
 // Suite is a named group of steps.
@@ -28,7 +30,7 @@ var (
 // suites lists the suites in the order in which their steps start. The longest steps on labs come first, so that the
 // short steps fill the slots at the end.
 var suites = []Suite{
-	{"lint", "golangci-lint on the main module", 1, needsLinter, fixed(lintStep(".").when(always))},
+	{"lint", "golangci-lint on the main module", 1, needsLinter, fixed(lintStep(".").when(onGoCode))},
 	{"rules", "the project's own rules, which the suite unit also runs", 0, Needs{}, fixed(ruleStep())},
 	{"lint-extra", "linters for the web UI, eBPF and the test clients", 1, needsLinter, fixed(extraLintSteps()...)},
 	{"builder", "linters and unit tests of the module cmd/shoal-build", 1, needsLinter, fixed(builderSteps()...)},
@@ -72,7 +74,8 @@ func fixed(steps ...Step) func() ([]Step, error) { return func() ([]Step, error)
 
 // lintStep runs golangci-lint on the module in a directory.
 func lintStep(dir string) Step {
-	return Step{Name: "golangci-lint", Command: "test/lint/golangci " + dir, Nice: lowestPriority}
+	name := strings.TrimSuffix("golangci-lint "+path.Base(dir), " .")
+	return Step{Name: name, Command: "test/lint/golangci " + dir, Nice: lowestPriority}
 }
 
 func ruleStep() Step {
@@ -176,6 +179,7 @@ func e2eSteps() []Step {
 func upgradeStep() Step {
 	tests := labTest("./test/upgrade")
 	step := exclusive(tests.step("releases"))
+	step.Rest = "the older releases"
 	step.Narrow = func(c *change) (Step, bool) {
 		return tests.only("^TestUpgrade$/^newest$").step(""), c.storedTypes || c.edited["test/upgrade"]
 	}

@@ -85,6 +85,7 @@ func packageSteps(name string, tests goTest, packages []unitPackage) (steps []St
 			return g.step(name + map[bool]string{false: " (uncached)"}[cached]), len(g.Packages) > 0
 		}
 		if step, ok := build(func(string) bool { return true }); ok {
+			step.Rest = "the unaffected packages"
 			step.Narrow = func(c *change) (Step, bool) {
 				// The project's rules read every file.
 				return build(func(dir string) bool { return c.unit[dir] || strings.HasPrefix(dir, "test/lint") })

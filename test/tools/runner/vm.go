@@ -84,8 +84,10 @@ func vmSteps(machines []machine) (steps []Step) {
 			part := m.affectedBy(c)
 			return Step{Command: part.command(true), Tests: part.tests}, len(part.tests) > 0
 		}
-		steps = append(steps,
-			Step{Name: m.name, Command: m.command(true), Tests: m.tests, Repeat: repeat, Narrow: narrow, Nice: nice})
+		steps = append(steps, Step{
+			Name: m.name, Command: m.command(true), Tests: m.tests, Repeat: repeat, Nice: nice,
+			Narrow: narrow, Rest: "clusters and the unchanged packages",
+		})
 	}
 	return steps
 }

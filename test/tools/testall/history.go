@@ -20,10 +20,15 @@ type record struct {
 	// Modified is set if the working tree differed from Commit, so that the result says nothing about the commit.
 	Modified bool
 	Seed     string
-	Passed   bool
-	Ended    time.Time
-	Elapsed  time.Duration
+	// Result is passed, failed or interrupted.
+	Result  string
+	Ended   time.Time
+	Elapsed time.Duration
 }
+
+const passed, failed, interrupted = "passed", "FAILED", "interrupted"
+
+func (r record) provesCommit() bool { return r.Result == passed && !r.Modified }
 
 // history is the path of a file with one record per line, oldest first.
 type history string
@@ -70,13 +75,13 @@ func newest(records []record, part string, condition func(record) bool) (record,
 // printStatus lists the result of each part for the current tree, and the last commit at which the part passed.
 func printStatus(w io.Writer, parts []part, records []record, now tree) error {
 	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
-	fmt.Fprintf(table, "PART\tAT %s\tLAST PASSED AT\tDATE\tTIME\n", now)
+	fmt.Fprintf(table, "PART\tAT %s\tLAST PASSED AT\tDATE\tDURATION\n", now)
 	for _, p := range parts {
 		result, last := "not run", "never\t\t"
 		if r, found := newest(records, p.name, now.produced); found {
-			result = map[bool]string{true: "passed", false: "FAILED"}[r.Passed] + " with SEED=" + r.Seed
+			result = r.Result + " with SEED=" + r.Seed
 		}
-		if r, found := newest(records, p.name, func(r record) bool { return r.Passed && !r.Modified }); found {
+		if r, found := newest(records, p.name, record.provesCommit); found {
 			last = fmt.Sprintf("%.8s\t%s\t%s", r.Commit, r.Ended.Format(time.DateOnly), r.Elapsed.Round(time.Second))
 		}
 		fmt.Fprintf(table, "%s\t%s\t%s\n", p.name, result, last)

@@ -41,9 +41,13 @@ func start(status bool, names []string) error {
 	if status {
 		return r.report()
 	}
+	seed := os.Getenv("SEED")
+	if n, err := strconv.ParseUint(seed, 10, 63); seed != "" && (err != nil || n == 0) {
+		return fmt.Errorf("invalid SEED %q: use a positive integer", seed)
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
-	return errors.Join(r.resume(ctx, os.Getenv("SEED")), r.report())
+	return errors.Join(r.resume(ctx, seed), r.report())
 }
 
 // selectParts returns the named parts, or all parts if there are no names.
@@ -76,7 +80,12 @@ func currentTree() (tree, error) {
 	return tree{strings.TrimSpace(string(commit)), len(changes) > 0}, nil
 }
 
-func (t tree) String() string { return t.commit[:8] + map[bool]string{true: " (MODIFIED)"}[t.modified] }
+func (t tree) String() string {
+	if t.modified {
+		return t.commit[:8] + " WITH UNCOMMITTED CHANGES"
+	}
+	return t.commit[:8]
+}
 
 func (t tree) produced(r record) bool { return r.Commit == t.commit && r.Modified == t.modified }
 
@@ -88,41 +97,41 @@ type run struct {
 }
 
 // resume runs the parts that have not passed at the current commit. With a seed, only a pass with that seed counts.
-// Without a seed, a failed part keeps its seed, so that another random seed cannot hide the failure.
+// Without a seed, a failed or interrupted part keeps its seed, so that another seed cannot hide a failure or a hang.
 func (r run) resume(ctx context.Context, seed string) error {
-	if n, err := strconv.ParseUint(seed, 10, 63); seed != "" && (err != nil || n == 0) {
-		return fmt.Errorf("invalid SEED %q: use a positive integer", seed)
-	}
 	records, err := r.history.read()
 	if err != nil {
 		return err
 	}
 	random := strconv.Itoa(1 + rand.IntN(1<<24))
-	var failed []string
+	var failures []string
 	for _, p := range r.parts {
 		now, err := currentTree()
 		if err != nil {
 			return err
 		}
 		last, found := newest(records, p.name, now.produced)
-		if found && last.Passed && !now.modified && (seed == "" || seed == last.Seed) {
+		if found && last.provesCommit() && (seed == "" || seed == last.Seed) {
 			continue
 		}
 		result, err := r.execute(ctx, p, now, cmp.Or(seed, last.Seed, random))
 		if err != nil {
 			return err
 		}
-		if !result.Passed {
-			failed = append(failed, p.name)
+		switch result.Result {
+		case interrupted:
+			return fmt.Errorf("part %s was interrupted: repeat the command to resume", p.name)
+		case failed:
+			failures = append(failures, p.name)
 		}
 	}
-	if len(failed) > 0 {
-		return fmt.Errorf("these parts failed: %s", strings.Join(failed, ", "))
+	if len(failures) > 0 {
+		return fmt.Errorf("these parts failed: %s", strings.Join(failures, ", "))
 	}
 	return nil
 }
 
-// execute runs a part and records its result, unless it is interrupted.
+// execute runs a part and records its result.
 func (r run) execute(ctx context.Context, p part, before tree, seed string) (record, error) {
 	fmt.Fprintf(r.out, "\nPart %s with SEED=%s: %s\n", p.name, seed, p.command)
 	cmd := exec.CommandContext(ctx, "sh", "-ec", p.command)
@@ -131,9 +140,11 @@ func (r run) execute(ctx context.Context, p part, before tree, seed string) (rec
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
 	began := time.Now()
-	failure := cmd.Run()
-	if ctx.Err() != nil {
-		return record{}, fmt.Errorf("part %s was interrupted: run make test-all to resume", p.name)
+	outcome := passed
+	if err := cmd.Run(); ctx.Err() != nil {
+		outcome = interrupted
+	} else if err != nil {
+		outcome = failed
 	}
 	after, err := currentTree()
 	if err != nil {
@@ -141,7 +152,7 @@ func (r run) execute(ctx context.Context, p part, before tree, seed string) (rec
 	}
 	result := record{
 		Part: p.name, Commit: before.commit, Modified: before.modified || after != before, Seed: seed,
-		Passed: failure == nil, Ended: time.Now(), Elapsed: time.Since(began),
+		Result: outcome, Ended: time.Now(), Elapsed: time.Since(began),
 	}
 	return result, r.history.append(result)
 }

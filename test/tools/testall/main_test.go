@@ -47,14 +47,13 @@ func TestRunResumesAtTheSameCommit(t *testing.T) {
 		ran, status           string
 		passes, sameSeed      bool
 	}{
-		{name: "an interruption", b: "echo interrupt; sleep 60", ran: "ab", status: `a +passed.*\nb +not run +never`},
+		{name: "an interruption", b: "echo interrupt; sleep 60", ran: "ab", status: `a +passed.*\nb +interrupted`},
 		{name: "a failure", b: "false", ran: "bc", status: `b +FAILED.* never *\nc +passed`},
 		{name: "the failed part", ran: "b", passes: true, sameSeed: true, status: `b +passed`},
 		{name: "a cut-off record", before: `printf '\n{"Part":' >>$OUTSIDE/history`, passes: true},
 		{name: "another seed", seed: "7", ran: "abc", passes: true, status: `a +passed with SEED=7 `},
 		{name: "the same seed", seed: "7", passes: true},
-		{name: "an invalid seed", seed: "x"},
-		{name: "a modified tree", before: "touch file", ran: "abc", passes: true, status: "MODIFIED"},
+		{name: "a modified tree", before: "touch file", ran: "abc", passes: true, status: "UNCOMMITTED"},
 		{name: "a tree that is still modified", ran: "abc", passes: true},
 		{name: "a new commit", before: "git add file; " + commit, b: "false", ran: "abc",
 			status: `b +FAILED with SEED=\d+ +[0-9a-f]{8} `},
@@ -85,9 +84,13 @@ func TestRunResumesAtTheSameCommit(t *testing.T) {
 	}
 }
 
-func TestUnknownPartIsRejected(t *testing.T) {
-	if selected, err := selectParts(parts, []string{"sim", "smi"}); err == nil {
-		t.Errorf("selected %v", selected)
+func TestInvalidInputIsRejected(t *testing.T) {
+	t.Chdir(t.TempDir()) // no part can run here
+	t.Setenv("SEED", "x")
+	for name, want := range map[string]string{"smi": `unknown part "smi"`, "sim": `invalid SEED "x"`} {
+		if err := start(false, []string{name}); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %s", name, err, want)
+		}
 	}
 }
 
