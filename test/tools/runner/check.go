@@ -35,9 +35,24 @@ func onEBPF(c *change) bool {
 	})
 }
 
-// areas maps each package of cluster tests to the code that it is mainly about. Such tests depend on the whole daemon,
-// so their imports would select all of them for almost every change.
+// areas maps each package or file of cluster tests to the code that it is mainly about. Such tests depend on the whole
+// daemon, so their imports would select all of them for almost every change.
 var areas = map[string][]string{
+	"test/e2e/addresschange_test.go": {"node/daemon", "node/cluster"},
+	"test/e2e/authority_test.go":     {"control/ca"},
+	"test/e2e/drift_test.go":         {"node/netsync"},
+	"test/e2e/failures_test.go":      {"control/manager", "control/raftnode", "node/membership", "overlay/gossip"},
+	"test/e2e/images_test.go":        {"node/images"},
+	"test/e2e/onlyreplica_test.go":   {"dataplane/activator"},
+	"test/e2e/paths_test.go":         {"node/plan"},
+	"test/e2e/recovery_test.go":      {"control/backup", "control/join"},
+	"test/e2e/resolvers_test.go":     {"dns", "node/resolver"},
+	"test/e2e/selftest_test.go":      {"overlay/selftest"},
+	"test/e2e/silentnode_test.go":    {"overlay/fastpath", "overlay/gossip"},
+	"test/e2e/sockets_test.go":       {"dataplane/socklb"},
+	"test/e2e/source_test.go":        {"dataplane/returnpath"},
+	"test/e2e/tasks_test.go":         {"node/agent"},
+
 	"test/framework/lab":        {},
 	"test/framework/labtest":    {"test/framework/lab"},
 	"test/integration/adopt":    {"cmd/netctl/adopt", "cmd/netctl/transfer"},

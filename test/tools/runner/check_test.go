@@ -35,10 +35,13 @@ func TestCheckSelectsAffectedTests(t *testing.T) {
 		"dataplane/httpproxy/auth.go":   {runs: []string{"integration test/integration/https:"}},
 		"cmd/netctl/ui/web/src/app.tsx": {runs: []string{"web UI:", "webui browser:"}, omits: []string{cluster}},
 		"node/builder/protocol/new.go":  {runs: []string{"builder unit tests:"}},
-		"test/e2e/e2e_test.go":          {runs: []string{"e2e shared lab:"}, omits: []string{"vm "}},
-		"go.sum":                        {runs: []string{"./dns/zone ", "integration dataplane/nft:", cluster}},
+		"test/e2e/ipv6_test.go": {
+			runs:  []string{"^TestLab$/^(DualStack|HostWithoutIPv6|Mesh6)$", "^(TestUnderlayOfIPv6)$", cluster},
+			omits: []string{"vm ", "cli scripts:"},
+		},
+		"go.sum": {runs: []string{"./dns/zone ", "integration dataplane/nft:", cluster}},
 		"overlay/fastpath/bpf/mesh.h": {
-			runs:  []string{"eBPF objects:", "integration test/integration/ports:", "vm packages:", "fastpath.test"},
+			runs:  []string{"eBPF objects:", "integration test/integration/ports:", "fastpath.test", "(SilentNode)"},
 			omits: []string{"ipvs.test", "web UI:"},
 		},
 	} {
@@ -72,7 +75,14 @@ func TestAreasMatchTheRepository(t *testing.T) {
 			t.Errorf("add %s to areas", s.Name)
 		}
 	}
+	subtests, tests, err := e2eTestsByFile()
+	if err != nil {
+		t.Fatal(err)
+	}
 	for dir, paths := range areas {
+		if strings.HasPrefix(dir, "test/e2e/") && len(subtests[dir])+len(tests[dir]) == 0 {
+			t.Errorf("update areas: %s has no test", dir)
+		}
 		for _, path := range append(paths, dir) {
 			if _, err := os.Stat(path); err != nil {
 				t.Errorf("update areas: %v", err)

@@ -40,7 +40,7 @@ var suites = []Suite{
 		raceSteps},
 	{"upgrade", "rolling upgrades under load from each released version", 2, needsLab, fixed(upgradeStep())},
 	{"e2e", "clusters that serve traffic while their components fail", 2, Needs{"run bench migration", "build"},
-		fixed(e2eSteps()...)},
+		e2eSteps},
 	{"sim", "many nodes in one process, with faults", 1, Needs{}, fixed(simStep())},
 	{"conformance", "an old docker CLI and other API clients", 3, Needs{"run conformance", "build builder"},
 		fixed(conformanceSteps()...)},
@@ -161,16 +161,6 @@ func extraSteps() []Step {
 		labTest("./bench/mesh").step("bench/mesh"),
 		conformanceTest().only(ansibleTest).step("ansible"),
 		labTest("./node/runtime/containerd").only(testPattern(nativeSnapshotterTest)).step("native snapshotter"),
-	}
-}
-
-func e2eSteps() []Step {
-	e2e := labTest("./test/e2e")
-	return []Step{
-		e2e.only("^TestLab$").step("shared lab").when(onPaths("test/e2e")),
-		e2e.except("^TestLab$").step("special labs").when(onPaths("test/e2e")),
-		labTest("./test/system/migrate").only("^TestOneService$").step("migration").
-			when(onPaths("test/system/migrate", "cmd/netctl/migrate")),
 	}
 }
 

@@ -64,7 +64,8 @@ func raceSteps() ([]Step, error) {
 	cluster := labTest("./test/e2e").with(`SHOAL_LAB_DAEMON="$PWD/bin/race/shoald" SHOAL_LAB_PATIENCE=3`).
 		only("^TestLab$/^(Mesh|Names|ScaleUpDown|LeaderKilled)$").step("cluster")
 	// The suite e2e uses the same lab, so one of the two steps would only wait in its slot.
-	return append(steps, exclusive(cluster.when(onRebuild("cmd/shoald")).needs("run race", "build build-race"))), err
+	cluster = exclusive(cluster).when(either(onRebuild("cmd/shoald"), onPaths("test/e2e")))
+	return append(steps, cluster.needs("run race", "build build-race")), err
 }
 
 // packageSteps returns a step for the packages that may use Go's test cache, and a step for the other packages.
