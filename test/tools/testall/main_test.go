@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -26,7 +27,7 @@ type cancelOn struct {
 }
 
 func (c *cancelOn) Write(p []byte) (int, error) {
-	if strings.HasPrefix(string(p), "interrupt") {
+	if slices.Contains(strings.Split(string(p), "\n"), "interrupt") {
 		c.cancel()
 	}
 	return c.Builder.Write(p)
