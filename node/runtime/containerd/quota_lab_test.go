@@ -20,6 +20,7 @@ import (
 // newXFS mounts a new file system with the options. It skips the test if the feature is missing.
 func newXFS(t *testing.T, feature, options string) string {
 	dir, file := t.TempDir(), filepath.Join(t.TempDir(), "disk")
+	_ = exec.Command("modprobe", "loop").Run() // it may be a part of the kernel
 	for _, command := range [][]string{
 		{"truncate", "-s", "300M", file}, {"mkfs.xfs", "-q", file}, {"mount", "-t", "xfs", "-o", options, file, dir},
 	} {

@@ -62,6 +62,7 @@ var moreMachines = []machine{
 		{"./overlay/fastpath", "^TestLabUnderlay6$/^filters$/^programs_at_the_server$", ""},
 		{"./dataplane/ipvs", ipv6Packets, ""},
 		{"./test/integration/ports", "^TestLab(Flood|Rules)$/^(full_table|a_queue)$", ""},
+		{"./node/runtime/containerd", "^TestLabSize$", ""},
 	}},
 	// This machine adds an encrypted network behind NAT and inside a VPN.
 	{"underlays", "", []selection{{"./test/e2e", "^TestUnderlays$", ""}}},
