@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -127,6 +128,7 @@ func TestLabNFS(t *testing.T) {
 // TestLabMountsBelow finds mounts by any path of their directory, and tells those whose program has ended.
 func TestLabMountsBelow(t *testing.T) {
 	b := newLab(t)
+	_ = exec.Command("modprobe", "fuse").Run() // it may be a part of the kernel
 	device, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0)
 	need.Feature(t, "fuse", err)
 	dir, link := t.TempDir(), filepath.Join(t.TempDir(), "link")
