@@ -18,12 +18,9 @@ func onGoCode(c *change) bool {
 
 func onPaths(paths ...string) Trigger { return func(c *change) bool { return c.touches(paths...) } }
 
-// onRebuild selects a step if one of the packages, or one of their dependencies, has changed.
-func onRebuild(dirs ...string) Trigger {
-	return func(c *change) bool {
-		return slices.ContainsFunc(dirs, func(dir string) bool { return c.rebuilt[dir] })
-	}
-}
+func onCode(paths ...string) Trigger { return func(c *change) bool { return c.touchesCode(paths...) } }
+
+func onDaemon(c *change) bool { return c.rebuilt["cmd/shoald"] }
 
 func either(a, b Trigger) Trigger { return func(c *change) bool { return a(c) || b(c) } }
 

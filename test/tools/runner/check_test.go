@@ -39,7 +39,8 @@ func TestCheckSelectsAffectedTests(t *testing.T) {
 			runs:  []string{"^TestLab$/^(DualStack|HostWithoutIPv6|Mesh6)$", "^(TestUnderlayOfIPv6)$", cluster},
 			omits: []string{"vm ", "cli scripts:"},
 		},
-		"go.sum": {runs: []string{"./dns/zone ", "integration dataplane/nft:", cluster}},
+		"node/daemon/daemon.go": {runs: []string{"cli node scripts:", "TestResumeFails"}},
+		"go.sum":                {runs: []string{"./dns/zone ", "integration dataplane/nft:", cluster}},
 		"overlay/fastpath/bpf/mesh.h": {
 			runs:  []string{"eBPF objects:", "integration test/integration/ports:", "fastpath.test", "(SilentNode)"},
 			omits: []string{"ipvs.test", "web UI:"},

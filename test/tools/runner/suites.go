@@ -120,10 +120,13 @@ func conformanceTest() goTest {
 
 // cliSteps has two steps, because the node scripts take longer and mostly wait. The next suite starts in the meantime.
 func cliSteps() []Step {
-	changed := either(onRebuild("cmd/shoald", "cmd/netctl", "test/framework/labtest"), onPaths("test/conformance"))
+	tests := onPaths("test/conformance", "test/framework/lab", "test/framework/labtest", "go.mod")
+	lifeCycle := onCode("cmd/shoald", "control/ca", "control/join", "control/manager", "control/seal", "node/cluster",
+		"node/daemon", "node/plugins", "node/settings")
 	return []Step{
-		conformanceTest().only("^TestNodeScripts$").step("node scripts").when(changed),
-		conformanceTest().only("^TestScripts$/^newest$").step("scripts").when(changed),
+		conformanceTest().only("^TestNodeScripts$").step("node scripts").when(either(tests, lifeCycle)),
+		conformanceTest().only("^TestScripts$/^newest$").step("scripts").
+			when(either(tests, onCode("cmd/netctl", "control", "internal", "node"))),
 	}
 }
 

@@ -64,7 +64,7 @@ func raceSteps() ([]Step, error) {
 	cluster := labTest("./test/e2e").with(`SHOAL_LAB_DAEMON="$PWD/bin/race/shoald" SHOAL_LAB_PATIENCE=3`).
 		only("^TestLab$/^(Mesh|Names|ScaleUpDown|LeaderKilled)$").step("cluster")
 	// The suite e2e uses the same lab, so one of the two steps would only wait in its slot.
-	cluster = exclusive(cluster).when(either(onRebuild("cmd/shoald"), onPaths("test/e2e")))
+	cluster = exclusive(cluster).when(either(onDaemon, onPaths("test/e2e")))
 	return append(steps, cluster.needs("run race", "build build-race")), err
 }
 
