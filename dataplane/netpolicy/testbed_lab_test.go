@@ -292,6 +292,7 @@ func (b *testbed) learner() *Learner {
 
 // eachBridgeMode runs a test with and without br_netfilter, which calls the prerouting hook from the bridge.
 func eachBridgeMode(t *testing.T, test func(*testing.T, *testbed)) {
+	_ = exec.Command("modprobe", "br_netfilter").Run() // it may be a part of the kernel
 	for _, value := range []string{"0", "1"} {
 		t.Run("br_netfilter="+value, func(t *testing.T) {
 			b := newTestbed(t)
