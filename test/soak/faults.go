@@ -61,15 +61,19 @@ func signalHelper(s syscall.Signal) func(*cluster, context.Context, lab.Host) er
 	}
 }
 
+// killTask selects a task again if the process has already exited, because a concurrent operation may stop tasks.
 func (c *cluster) killTask(ctx context.Context, _ lab.Host) error {
-	tasks, err := c.runningTasks(ctx, pick(c.random, "soak_web", "soak_db", "soak_intruder", "soak_agent"))
-	if err != nil {
-		return err
-	}
-	if len(tasks) == 0 || lab.Pid(tasks[0]) <= 0 {
-		return errors.New("no task has a process to kill")
-	}
-	return syscall.Kill(lab.Pid(tasks[0]), syscall.SIGKILL)
+	service := pick(c.random, "soak_web", "soak_db", "soak_intruder", "soak_agent")
+	return c.await(ctx, "a process of "+service+" to kill", func(ctx context.Context) error {
+		tasks, err := c.runningTasks(ctx, service)
+		if err != nil {
+			return err
+		}
+		if len(tasks) == 0 || lab.Pid(tasks[0]) <= 0 {
+			return errors.New("no task has a process")
+		}
+		return syscall.Kill(lab.Pid(tasks[0]), syscall.SIGKILL)
+	})
 }
 
 func (c *cluster) cutPower(ctx context.Context, h lab.Host) error {
