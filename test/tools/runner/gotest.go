@@ -43,11 +43,12 @@ func (g goTest) step(name string) Step {
 	if !strings.Contains(env, "CGO_ENABLED") {
 		env = words("CGO_ENABLED=0", env)
 	}
-	command := []string{env, lessGC, "go test -json -vet=off -timeout 15m", g.Flags}
+	testGC, compilerGC := lessGC, ""
 	// Daemons must run as they do in production, and the race detector multiplies the size of the heap.
 	if strings.Contains(g.Flags, "-tags lab") || strings.Contains(g.Flags, "-race") {
-		command = []string{env, command[2], g.Flags, "-toolexec 'env " + lessGC + "'"}
+		testGC, compilerGC = "", "-toolexec 'env "+lessGC+"'"
 	}
+	command := []string{env, testGC, "go test -json -vet=off -timeout 15m", g.Flags, compilerGC}
 	// The property tests read their seed before the cache records which variables a test reads.
 	if !g.Cached || os.Getenv("RAPID_SEED") != "" {
 		command = append(command, "-count=1")

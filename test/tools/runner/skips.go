@@ -11,7 +11,7 @@ const (
 	// vmFeatures are what Debian's kernel provides and the host's kernel may lack. A virtual machine must run each test
 	// that the host skips for them.
 	vmFeatures = "ipvs,ipvlan,sctp,wireguard,nfs,mpls,nft-queue,project-quotas,own-machine"
-	// optionalPrograms are the programs that CI does not install, or installs only if the machine has micromamba.
+	// optionalPrograms lists test tools that CI does not install, or installs only if the machine has micromamba.
 	optionalPrograms = "firewalls,newest-compose,traefik,systemd"
 )
 

@@ -62,7 +62,8 @@ func (s Suite) list() (steps []Step, err error) {
 		return nil, fmt.Errorf("list the steps of suite %s: %w", s.Name, err)
 	}
 	for _, step := range own {
-		if step.Suite = s.Name; step.Needs == (Needs{}) {
+		step.Suite = s.Name
+		if step.Needs == (Needs{}) {
 			step.Needs = s.Needs
 		}
 		steps = append(steps, step)

@@ -80,7 +80,8 @@ func packageSteps(name string, tests goTest, packages []unitPackage) (steps []St
 					g.Packages, names = append(g.Packages, relative(p.ImportPath)), append(names, p.only...)
 				}
 			}
-			if g.Cached = cached; names != nil {
+			g.Cached = cached
+			if names != nil {
 				g.Run = anyOf(names)
 			}
 			return g.step(name + map[bool]string{false: " (uncached)"}[cached]), len(g.Packages) > 0

@@ -125,7 +125,7 @@ func (m machine) command(events bool) string {
 	if events {
 		build = append(build, "&& go build -o "+dir+"/ cmd/test2json")
 	}
-	vm := "test/tools/vm/run --count --timeout 2400 --env SHOAL_LAB_PATIENCE=5 --env SHOAL_OPTIONAL="
+	vm := "test/tools/vm/run --count --timeout 2400 --env SHOAL_LAB_PATIENCE=5 --env " + optional("")
 	if m.env != "" {
 		vm += " --env " + m.env
 	}
