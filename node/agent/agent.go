@@ -76,6 +76,8 @@ type Endpoints interface {
 	// AwaitApplied waits until every live node has applied the task's newest published endpoint, or until ctx ends.
 	// It returns the nodes that did not confirm.
 	AwaitApplied(ctx context.Context, taskID string) (missing []string)
+	// Starting reports whether the daemon of one of the nodes has just started, so that its network may be late.
+	Starting(nodeIDs []string) bool
 	// AwaitWithdrawn waits until every live node has applied all withdrawals so far, or until ctx ends. It returns
 	// the nodes that did not confirm. It waits only once for a withdrawal: later calls skip those that timed out.
 	AwaitWithdrawn(ctx context.Context) (missing []string)

@@ -224,6 +224,8 @@ func (e *endpoints) AwaitApplied(ctx context.Context, id string) []string {
 	return nil
 }
 
+func (*endpoints) Starting([]string) bool { return false }
+
 func (e *endpoints) AwaitWithdrawn(ctx context.Context) []string {
 	e.mu.Lock()
 	slow := e.slow

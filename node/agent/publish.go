@@ -114,9 +114,24 @@ const startedMessage = "started"
 // confirm in time. The timeout starts once this node announces its endpoints.
 func (w *taskRunner) awaitApplied(ctx context.Context) (missing []string) {
 	w.endpoints().AwaitAnnounced(ctx)
-	ctx, cancel := context.WithTimeout(ctx, w.a.cfg.scaleTimeout(appliedTimeout))
-	defer cancel()
-	return w.endpoints().AwaitApplied(ctx, w.id)
+	return confirm(ctx, w.endpoints(), w.id, w.a.cfg.scaleTimeout(appliedTimeout))
+}
+
+// startingAttempts limits the timeouts that a starting node gets.
+const startingAttempts = 5
+
+// confirm repeats the wait for a node whose daemon has just started. Such a node forwards traffic by its old rules
+// until it has received the endpoint table and adopted its tasks, which can take longer than the timeout.
+func confirm(ctx context.Context, e Endpoints, taskID string, timeout time.Duration) (missing []string) {
+	for range startingAttempts {
+		attempt, cancel := context.WithTimeout(ctx, timeout)
+		missing = e.AwaitApplied(attempt, taskID)
+		cancel()
+		if len(missing) == 0 || ctx.Err() != nil || !e.Starting(missing) {
+			break
+		}
+	}
+	return missing
 }
 
 // awaitUnread checks a stopping task for unread connections every unreadPause, for at most unreadTimeout.
@@ -218,6 +233,7 @@ type ownNode struct{ Network }
 func (ownNode) Publish(string, endpoint.Value)          {}
 func (ownNode) Withdraw(string)                         {}
 func (ownNode) AwaitAnnounced(context.Context)          {}
+func (ownNode) Starting([]string) bool                  { return false }
 func (ownNode) AwaitWithdrawn(context.Context) []string { return nil }
 
 func (n ownNode) AwaitApplied(ctx context.Context, _ string) (missing []string) {

@@ -62,6 +62,16 @@ func (p *Membership) AwaitApplied(ctx context.Context, taskID string) []string {
 	return missing
 }
 
+// startupTime is how long a node may need for its first changes to the kernel. It includes firstContact.
+const startupTime = 10 * time.Second
+
+// Starting implements agent.Endpoints.
+func (p *Membership) Starting(nodeIDs []string) bool {
+	return slices.ContainsFunc(nodeIDs, func(id string) bool {
+		return time.Since(p.gossip.SeenSince(id)) < startupTime
+	})
+}
+
 // withdrawn remembers the networks on which records of this node ended since the last wait for the other nodes'
 // confirmation ended. Nodes need not confirm anything about other networks.
 type withdrawn struct {

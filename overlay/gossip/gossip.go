@@ -60,6 +60,8 @@ type Gossip struct {
 	down []string
 	// epochs holds the epochs that the live members announced.
 	epochs map[string]uint64
+	// seenSince has the time since which this node and each live member have run with their current epoch.
+	seenSince map[string]time.Time
 	// initialSync holds new members whose tables are still to be compared.
 	initialSync map[string]struct{}
 	// urgent holds the owners to pull without the first wait; see gapPlan.
@@ -126,7 +128,7 @@ func Start(cfg Config) (*Gossip, error) {
 		known: map[string]string{}, alive: map[string]string{}, initialSync: map[string]struct{}{},
 		urgent: map[string]bool{}, reached: map[appliedKey]*remoteApplied{}, pings: map[string]*pingState{},
 		appliedWake: make(chan struct{}), compared: make(chan struct{}), seeds: map[string]bool{},
-		suspects: map[string]bool{},
+		suspects: map[string]bool{}, seenSince: map[string]time.Time{cfg.NodeID: time.Now()},
 	}
 	g.unseenOwners = map[string]bool{}
 	restored := cfg.Table.View()

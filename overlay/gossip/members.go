@@ -123,12 +123,34 @@ func (g *Gossip) lookAtMembers() bool {
 		g.known[m.NodeID], g.members[m.NodeID] = m.Addr, m
 		delete(g.unseenOwners, m.NodeID)
 	}
+	g.noteStarts(epochs)
 	g.epochs, g.relays = epochs, relays
 	if maps.Equal(alive, g.alive) {
 		return false
 	}
 	g.alive, g.group = alive, ownGroup(g.cfg.NodeID, alive)
 	return true
+}
+
+// noteStarts updates seenSince for the new epochs of the live members. The caller holds mu.
+func (g *Gossip) noteStarts(epochs map[string]uint64) {
+	maps.DeleteFunc(g.seenSince, func(id string, _ time.Time) bool {
+		epoch, alive := epochs[id]
+		return id != g.cfg.NodeID && (!alive || epoch != g.epochs[id])
+	})
+	for id := range epochs {
+		if _, known := g.seenSince[id]; !known {
+			g.seenSince[id] = time.Now()
+		}
+	}
+}
+
+// SeenSince returns when a live member has last started or returned, as far as this node knows. It returns the zero
+// time for any other node.
+func (g *Gossip) SeenSince(nodeID string) time.Time {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.seenSince[nodeID]
 }
 
 // markDown gives the table the list of unreachable owners: all owners and former members that are not live members,
