@@ -77,5 +77,8 @@ func Account(p *load.Prober) error {
 		return nil
 	}
 	fmt.Print(load.Details(lost, all[0].Began))
-	return fmt.Errorf("%d requests were lost", len(lost))
+	first := lost[0]
+	return fmt.Errorf("%d requests were lost, the first from %s to %s (%s): %s", len(lost),
+		first.Began.UTC().Format(time.TimeOnly+".000"), first.Ended.UTC().Format(time.TimeOnly+".000"), first.Route,
+		first.Failed)
 }
