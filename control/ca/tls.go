@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 )
@@ -54,6 +55,7 @@ func serverConfig(src *Source, auth tls.ClientAuthType, protocols []string) *tls
 			ClientAuth:             auth,
 			ClientCAs:              c.pool,
 			SessionTicketsDisabled: true,
+			Time:                   func() time.Time { return verificationTime(time.Now(), hello.ServerName) },
 			VerifyConnection: func(state tls.ConnectionState) error {
 				if len(state.VerifiedChains) == 0 {
 					return nil // no certificate shown, and none required
@@ -129,6 +131,7 @@ func Connect(
 	protocols ...string,
 ) (*tls.Conn, error) {
 	config := ClientConfig(src, want, protocols...)
+	config.ServerName = announceStart(time.Now(), src.Current().Leaf)
 	bound := &boundConn{Conn: raw}
 	var root *x509.Certificate
 	config.VerifyConnection = func(state tls.ConnectionState) (err error) {

@@ -40,7 +40,13 @@ func (m *member) renew(ctx context.Context) error {
 	for {
 		pause, leaf := wait.ClockCheck, m.source.Current().Leaf
 		invalid := checkValidity(time.Now(), leaf)
-		if invalid != nil { // the managers would reject a request
+		if m.manager() == nil && time.Now().Before(leaf.NotBefore) {
+			if err := m.replaceFutureCertificate(ctx); err != nil && ctx.Err() == nil {
+				log.Error("failed to renew the node certificate", "error", errors.Join(invalid, err),
+					"retry_in", renewRetry)
+				pause = renewRetry
+			}
+		} else if invalid != nil { // the managers would reject a request
 			err := m.issueOwnCertificate()
 			if err == nil {
 				log.Warn("replaced the node certificate, which was not valid at the current time",
@@ -61,6 +67,21 @@ func (m *member) renew(ctx context.Context) error {
 			return err
 		}
 	}
+}
+
+// replaceFutureCertificate renews a certificate that was issued while the leader's clock was ahead. It keeps the
+// certificate if the next one is not valid either, because then this node's clock is behind.
+func (m *member) replaceFutureCertificate(ctx context.Context) error {
+	m.changing.Lock()
+	defer m.changing.Unlock()
+	creds, err := m.certificateFor(ctx, m.joinState().Role)
+	if err != nil {
+		return err
+	}
+	if time.Now().Before(creds.Leaf.NotBefore) {
+		return errors.New("the leader's clock is ahead of this node's clock")
+	}
+	return m.use(creds)
 }
 
 const lastManagerWarning = "If the last manager leaves, the cluster's services, secrets and configs are deleted"
