@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -336,6 +337,17 @@ func TestHeartbeatRequiresALeader(t *testing.T) {
 		c.run(5 * time.Minute)
 		if commits := c.store.View().Index() - index; c.requests != 24 || commits != 1 {
 			t.Errorf("%d requests and %d commits, want 24 and 1", c.requests, commits)
+		}
+	})
+}
+
+func TestMessagesContainNoCredentials(t *testing.T) {
+	inCluster(t, api.NotifySpec{}, func(c *cluster) {
+		failure := crash
+		failure.Reason, failure.Advice = "mount: o=password=hunter2,addr=x", "Check https://anna:hunter2@example.com."
+		c.run(2*time.Minute, failure)
+		if alert := c.received[0].Alerts[0]; strings.Contains(alert.Reason+alert.Advice, "hunter2") {
+			t.Errorf("sent %+v", alert)
 		}
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"shoal/control/orchestrate"
 	"shoal/control/overview"
 	"shoal/control/store"
+	"shoal/internal/redact"
 )
 
 const (
@@ -82,6 +83,8 @@ func (o *observer) absentFor(id string) time.Duration {
 // newFinding gives the stages of one outage the same ID. Otherwise a task that stops crashing because it can no longer
 // be scheduled would be reported as resolved.
 func newFinding(v *store.View, p overview.Problem) finding {
+	// A message leaves the cluster, so it shows no more than a reader sees.
+	p.Title, p.Reason, p.Advice = redact.Text(p.Title, nil), redact.Text(p.Reason, nil), redact.Text(p.Advice, nil)
 	f := finding{Problem: p}
 	s, n := v.Service(p.ServiceID), v.Node(p.NodeID)
 	if s != nil {
