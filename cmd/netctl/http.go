@@ -63,7 +63,7 @@ table.`,
 }
 
 func printHTTPRoutes(w io.Writer, routes []api.HTTPRoute) {
-	row(w, "HOST", "SERVICE", "TARGET", "READY", "TLS", "CERTIFICATE")
+	row(w, "HOST", "SERVICE", "TARGET", "READY", "TLS", "CERTIFICATE", "AUTH")
 	var problems, warnings []string
 	for _, r := range routes {
 		target := fmt.Sprintf("port %d", r.Port)
@@ -74,7 +74,7 @@ func printHTTPRoutes(w io.Writer, routes []api.HTTPRoute) {
 			target += fmt.Sprintf(" (%.0f%%)", r.Percent)
 		}
 		row(w, r.Host+r.Path, r.Service, target, fmt.Sprintf("%d/%d", r.ReadyTasks, r.DesiredTasks), r.TLS,
-			certificateState(r))
+			certificateState(r), cmp.Or(r.Auth, "none"))
 		switch {
 		case strings.HasPrefix(r.Error, r.Host+" "):
 			problems = append(problems, oneLine(r.Error))

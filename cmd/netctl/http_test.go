@@ -27,15 +27,15 @@ func TestHTTPList(t *testing.T) {
 	{"Host":"d.example","Service":"d","Port":80,"Percent":100,"TLS":"acme"},
 	{"Host":"d2.example","Service":"d","Port":80,"Percent":100,"TLS":"secret:d","NotAfter":"2999-01-02T00:00:00Z",
 		"Warning":"incomplete"},
-	{"Host":"e.example","Service":"e","Port":80,"Percent":100,"TLS":"off"}]`}
-	const want = `HOST SERVICE TARGET READY TLS CERTIFICATE
-a.example web port 80 (95%) 1/2 acme missing
-a.example/api api port 81 0/0 acme missing
-b.example web redirect to a.example 0/0 internal valid until 2999-01-02
-c.example c port 80 0/0 secret:c expired on 2001-01-02
-d.example d port 80 0/0 acme pending
-d2.example d port 80 0/0 secret:d expires on 2999-01-02 (warning)
-e.example e port 80 0/0 off -
+	{"Host":"e.example","Service":"e","Port":80,"Percent":100,"TLS":"off","Auth":"basic"}]`}
+	const want = `HOST SERVICE TARGET READY TLS CERTIFICATE AUTH
+a.example web port 80 (95%) 1/2 acme missing none
+a.example/api api port 81 0/0 acme missing none
+b.example web redirect to a.example 0/0 internal valid until 2999-01-02 none
+c.example c port 80 0/0 secret:c expired on 2001-01-02 none
+d.example d port 80 0/0 acme pending none
+d2.example d port 80 0/0 secret:d expires on 2999-01-02 (warning) none
+e.example e port 80 0/0 off - basic
 error: a.example: no DNS record
 warning: d2.example: incomplete`
 	if got, err := d.netctl(t, "http", "ls"); err != nil || words(got) != want {

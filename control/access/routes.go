@@ -1,9 +1,11 @@
 package access
 
 import (
+	"cmp"
 	"strings"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/control/api/routes"
 	"shoal/control/store"
 )
@@ -61,10 +63,20 @@ func (c Caller) CheckContainer(v *store.View, route *routes.Route, t *api.Task, 
 	if route.ReadOnly() {
 		return nil
 	}
-	spec := v.Service(t.ServiceID).Spec // the task may be of an earlier spec
+	s := v.Service(t.ServiceID)
+	spec := s.Spec // the task may be of an earlier spec
 	spec.TaskTemplate, spec.Labels = t.Spec, t.ServiceLabels
-	if err := c.checkTemplate(v, &spec); err != nil {
+	// Host names and authentication follow the service's current labels.
+	if err := cmp.Or(c.checkTemplate(v, &spec), c.checkCurrentLabels(v, s)); err != nil {
 		return c.refusef("access container %s, which uses settings that require an admin (%w)", ref, err)
 	}
 	return nil
+}
+
+// checkCurrentLabels checks what a service's labels give to all of its tasks without replacing them.
+func (c Caller) checkCurrentLabels(v *store.View, s *api.Service) error {
+	if label := refusedLabel(s.Spec.Labels, labels.Service); label != "" {
+		return c.needsAdmin("service "+s.Spec.Name, label)
+	}
+	return cmp.Or(c.CheckHTTP(v, &s.Spec), c.checkAuthName(v, s))
 }

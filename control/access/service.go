@@ -3,6 +3,7 @@ package access
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -43,6 +44,33 @@ func (c Caller) checkService(v *store.View, s *api.Service, isNew bool) error {
 	return cmp.Or(c.checkTemplate(v, &s.Spec), c.CheckHTTP(v, &s.Spec))
 }
 
+// DropRevokedHosts gives the previous spec of an updated service the proxy labels of the new spec, if the caller may
+// not use the previous host names. A deployer can therefore give up a host name, but no rollback returns to it.
+func (c Caller) DropRevokedHosts(s *api.Service) {
+	if s.PreviousSpec == nil || c.hasHosts(s.PreviousSpec) {
+		return
+	}
+	isProxyLabel := func(label, _ string) bool { return strings.HasPrefix(label, labels.HTTPNode+".") }
+	merged := maps.Clone(s.PreviousSpec.Labels)
+	maps.DeleteFunc(merged, isProxyLabel)
+	for label, value := range s.Spec.Labels {
+		if isProxyLabel(label, value) {
+			merged[label] = value
+		}
+	}
+	s.PreviousSpec.Labels = merged
+}
+
+// hasHosts reports whether the caller may use all host names of a spec.
+func (c Caller) hasHosts(spec *swarm.ServiceSpec) bool {
+	return c.Role != api.RoleDeployer ||
+		!slices.ContainsFunc(labels.HTTPOf(spec.Labels).Names(), func(name string) bool { return !c.hasHost(name) })
+}
+
+func (c Caller) hasHost(name string) bool {
+	return slices.ContainsFunc(c.Hosts, func(pattern string) bool { return labels.MatchHostPattern(pattern, name) })
+}
+
 // checkTemplate checks what the tasks of a service get.
 func (c Caller) checkTemplate(v *store.View, spec *swarm.ServiceSpec) error {
 	what, t := "service "+spec.Name, &spec.TaskTemplate
@@ -77,7 +105,7 @@ func (c Caller) CheckHTTP(v *store.View, spec *swarm.ServiceSpec) error {
 	}
 	settings := labels.HTTPOf(spec.Labels)
 	for _, name := range settings.Names() {
-		if !slices.ContainsFunc(c.Hosts, func(pattern string) bool { return labels.MatchHostPattern(pattern, name) }) {
+		if !c.hasHost(name) {
 			return c.refusef("use the host name %s (granted: %s): ask an admin to grant it with netctl user update",
 				name, cmp.Or(strings.Join(c.Hosts, ", "), "none"))
 		}

@@ -121,6 +121,8 @@ type HTTPRoute struct {
 	ReadyTasks, DesiredTasks uint64
 	// TLS is the value of labels.HTTPTLS that applies to the host name.
 	TLS string
+	// Auth is "basic" or "forward", or empty if clients need not sign in.
+	Auth string `json:",omitempty"`
 	// NotAfter is zero without a certificate.
 	NotAfter time.Time `json:",omitzero"`
 	// SharedFrom is the wildcard whose certificate the host name uses.

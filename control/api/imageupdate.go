@@ -6,6 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"shoal/control/api/labels"
 )
 
@@ -66,6 +68,25 @@ func (s *Service) CurrentImageCheck() ImageCheck {
 		return ImageCheck{}
 	}
 	return s.ImageCheck
+}
+
+// SkipImageOf makes automatic updates skip the image of old, which a user has just replaced with the service's image.
+func (s *Service) SkipImageOf(old *Service) {
+	if _, replaced := old.TagAndDigest(); labels.UpdateInterval(s.Spec.Labels) != 0 && s.PreviousSpec != nil {
+		s.recordRollback(replaced)
+	}
+}
+
+// NeedlessSkip returns the position in RolledBackDigests of the digest that the last update has replaced, or -1. The
+// caller has found that the tag refers to the current image, so that update was not a return to an older image.
+func (s *Service) NeedlessSkip() int {
+	if s.PreviousSpec == nil || s.PreviousSpec.TaskTemplate.ContainerSpec == nil ||
+		s.UpdateStatus != nil && s.UpdateStatus.State == swarm.UpdateStateRollbackCompleted {
+		return -1
+	}
+	previous := s.PreviousImageDigests.Ref(s.PreviousSpec.TaskTemplate.ContainerSpec.Image, AnyArchitecture)
+	_, digest, _ := strings.Cut(previous, "@")
+	return slices.Index(s.RolledBackDigests, digest)
 }
 
 // recordRollback adds the digest that a rollback has just replaced to RolledBackDigests, if either version of the

@@ -1,6 +1,10 @@
 package api
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
+)
 
 // SurvivorVersion is the ProtocolVersion since which the leader records Node.Survivors.
 const SurvivorVersion = 5
@@ -12,4 +16,11 @@ func (n *Node) HasSurvivor(taskID string) bool {
 	}
 	_, found := slices.BinarySearch(n.Survivors, taskID)
 	return found
+}
+
+// MayRunTasks reports whether a node, which may be nil, is down without having stopped its containers. Containers keep
+// running while shoald is stopped or cannot reach the managers.
+func (n *Node) MayRunTasks() bool {
+	return n != nil && n.Status.State != swarm.NodeStateReady && n.Status.Message != MessageHalted &&
+		n.Status.Message != MessageLeft
 }

@@ -72,7 +72,7 @@ func listHTTPRoutes(r *http.Request, v *store.View) (any, error) {
 					Percent: 100 * float64(t.Share) / float64(max(total, 1)), ReadyTasks: status.RunningTasks,
 					DesiredTasks: status.DesiredTasks, TLS: site.TLS, NotAfter: cert.NotAfter, Error: cert.Error,
 					Renewing: cert.RenewNow, Warning: cmp.Or(cert.Warning, cert.RevocationError(), cert.RecordError()),
-					SharedFrom: cert.SharedFrom,
+					SharedFrom: cert.SharedFrom, Auth: t.Settings.Auth.Method(),
 				})
 			}
 		}

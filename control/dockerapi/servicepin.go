@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"shoal/control/access"
 	"shoal/control/api"
@@ -66,6 +67,13 @@ func rolledBackImageWarnings(s, old *api.Service) []string {
 	}
 	return []string{fmt.Sprintf("the update deploys the image %s, which was rolled back earlier: to undo the update, "+
 		"run docker service rollback %s", s.PinnedImage(), s.Spec.Name)}
+}
+
+// skipReplacedImage keeps automatic updates from undoing a user's update to another digest.
+func skipReplacedImage(v *store.View, s *api.Service) {
+	if strings.Contains(s.Spec.TaskTemplate.ContainerSpec.Image, "@") {
+		s.SkipImageOf(v.Service(s.ID))
+	}
 }
 
 // header returns the credentials that assign has given to the service, "" if it has none.

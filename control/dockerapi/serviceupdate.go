@@ -47,6 +47,7 @@ func (a *API) updateService(w http.ResponseWriter, r *http.Request, vars map[str
 	var warnings []string
 	var pin imagePin
 	err = a.change(r.Context(), func(v *store.View) ([]api.Op, error) {
+		warnings = nil
 		s, auth, err := a.updatedService(v, u)
 		if err == nil && !u.rollback {
 			warnings, err = u.scaleByHand(time.Now(), &a.shown, s, v.Service(s.ID))
@@ -54,10 +55,12 @@ func (a *API) updateService(w http.ResponseWriter, r *http.Request, vars map[str
 		if err == nil && !u.rollback {
 			err = a.pinImage(r.Context(), v, &pin, s, v.Service(s.ID), u.auth)
 			warnings = append(warnings, rolledBackImageWarnings(s, v.Service(s.ID))...)
+			skipReplacedImage(v, s)
 		}
 		if err != nil {
 			return nil, err
 		}
+		warnings = append(warnings, protectionWarnings(v, &v.Service(s.ID).Spec, &s.Spec)...)
 		return append(append(addNodeNetworks(v, &s.Spec), auth...), api.Update(s)), nil
 	})
 	if err != nil {
@@ -123,6 +126,7 @@ func (a *API) updatedService(v *store.View, u specUpdate) (*api.Service, []api.O
 	// A deployer may not keep a rollback version to which an admin has given more.
 	if !hasSpec(old, spec) || u.caller.CheckOps(v, []api.Op{api.Update(old)}) != nil || !s.RepeatSpec() {
 		s.SetSpec(spec)
+		u.caller.DropRevokedHosts(s)
 	}
 	runJob(s, old, time.Now())
 	s.NoteGenerations(v.Object)

@@ -48,9 +48,13 @@ func (a *API) checkStack(w http.ResponseWriter, r *http.Request, _ map[string]st
 			return api.Errorf(api.Invalid, "the stack has more than %d objects: split it into several stacks",
 				stackStepsMax)
 		}
+		before := dry.store().View()
 		if dry.applyStep(ctx, step) != nil {
 			failed = append(failed, step)
-		} else if len(result.Warnings) < stackErrorsMax {
+			continue
+		}
+		result.Warnings = append(result.Warnings, stepProtectionWarnings(before, dry.store().View(), step)...)
+		if len(result.Warnings) < stackErrorsMax {
 			result.Warnings = append(result.Warnings, dry.stepWarnings(step)...)
 		}
 	}

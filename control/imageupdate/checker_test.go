@@ -241,3 +241,28 @@ func TestRollbackBeforeTheNextScanIsReported(t *testing.T) {
 		f.expect("web:1@a", problem.ImageUpdateSkipped)
 	})
 }
+
+func TestUsersDigestIsSkippedOnlyIfTheTagStillHasIt(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		deploy := func(digest string) {
+			old := f.web()
+			f.edit(func(s *api.Service) {
+				spec := s.Copy().Spec
+				spec.TaskTemplate.ContainerSpec.Image = "web:1@" + digest
+				s.SetSpec(spec)
+				s.SkipImageOf(old)
+			})
+			f.setState(swarm.UpdateStateCompleted)
+		}
+		f.create("web", "web:1@a")
+		deploy("older")
+		f.serve("a", nil, time.Hour)
+		f.expect("web:1@older", problem.ImageUpdateSkipped)
+
+		f.serve("b", nil, 0)
+		deploy("b") // an ordinary deployment of the tag's current image
+		f.serve("b", nil, time.Hour)
+		f.serve("older", nil, time.Hour)
+		f.expect("web:1@older")
+	})
+}

@@ -34,14 +34,14 @@ func rateLimitEnd(now time.Time, err error) time.Time {
 // plan returns the service after a check that found a digest or failed. It returns nil if nothing changes.
 func plan(now time.Time, s *api.Service, digest string, err error) *api.Service {
 	_, current := s.TagAndDigest()
-	check := s.CurrentImageCheck()
+	check, needless := s.CurrentImageCheck(), -1
 	switch {
 	case err != nil:
 		check.Image, check.Error = s.PinnedImage(), validate.SanitizeMessage(err.Error())
 		check.Failures = min(check.Failures+1, api.ImageCheckFailuresMax)
 		check.FailingSince, check.RetryAt = cmp.Or(check.FailingSince, now), rateLimitEnd(now, err)
 	case digest == current:
-		check = api.ImageCheck{}
+		check, needless = api.ImageCheck{}, s.NeedlessSkip()
 	case !labels.OnlyNotifies(s.Spec.Labels) && !slices.Contains(s.RolledBackDigests, digest):
 		return withDigest(s, digest)
 	case digest == check.Available:
@@ -49,11 +49,14 @@ func plan(now time.Time, s *api.Service, digest string, err error) *api.Service 
 	default:
 		check = api.ImageCheck{Image: s.PinnedImage(), Available: digest, AvailableSince: now}
 	}
-	if check == s.ImageCheck {
+	if check == s.ImageCheck && needless < 0 {
 		return nil
 	}
 	next := s.Copy()
 	next.ImageCheck = check
+	if needless >= 0 {
+		next.RolledBackDigests = slices.Delete(next.RolledBackDigests, needless, needless+1)
+	}
 	return next
 }
 

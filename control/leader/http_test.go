@@ -96,3 +96,26 @@ func TestUpdatePausesIfItCannotRollBack(t *testing.T) {
 		}
 	}
 }
+
+func TestAutomaticRollbackKeepsANewProtection(t *testing.T) {
+	m, spec := newModel(t, 2), replicatedSpec("web", 1)
+	spec.UpdateConfig = &swarm.UpdateConfig{FailureAction: swarm.UpdateFailureActionRollback}
+	id := m.create(spec)
+	m.settle(time.Minute)
+	m.update(id, func(s *swarm.ServiceSpec) {
+		s.Labels = map[string]string{labels.AllowFrom: labels.AllowNone}
+		s.TaskTemplate.ForceUpdate++
+	})
+	m.plan()
+	for _, task := range m.view().TasksByService(id) {
+		if task.Spec.ForceUpdate > 0 {
+			m.report(task, swarm.TaskStateRejected)
+		}
+	}
+	m.settle(time.Hour)
+	s := m.view().Service(id)
+	if s.UpdateStatus.State != swarm.UpdateStateRollbackCompleted || s.Spec.TaskTemplate.ForceUpdate != 0 ||
+		s.Spec.Labels[labels.AllowFrom] != labels.AllowNone {
+		t.Errorf("the status is %+v, with the labels %v", s.UpdateStatus, s.Spec.Labels)
+	}
+}

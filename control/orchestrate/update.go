@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"sort"
+	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -274,9 +275,14 @@ func (r *updateRound) fail() bool {
 }
 
 // rollBack makes the previous spec the current one. It leaves no previous spec, since a rollback is never rolled
-// back. It changes nothing if another service has taken a host name or port of the previous spec.
+// back. It keeps the protections that the failed update has added, because no user would see a warning. It changes
+// nothing if another service has taken a host name or port of the previous spec.
 func (r *updateRound) rollBack(message string) error {
 	c := *r.s
+	var kept []string
+	if c.PreviousSpec, kept = api.KeepProtections(&c.Spec, c.PreviousSpec); len(kept) > 0 {
+		message += "; kept the protection of " + strings.Join(kept, " and ")
+	}
 	c.RollBack(r.now, message)
 	c.PreviousSpec, c.PreviousSpecVersion, c.PreviousRegistryAuth = nil, swarm.Version{}, ""
 	c.PreviousImageDigests = nil

@@ -19,21 +19,36 @@ type AllowPolicy struct {
 func HasAllow(set map[string]string) bool {
 	_, from := set[AllowFrom]
 	_, to := set[AllowTo]
-	return from || to || watches(set)
+	return from || to || Watches(set)
 }
 
 // PolicyLabels returns the names of the labels for which HasAllow is true.
 func PolicyLabels(set map[string]string) (names []string) {
 	for _, label := range AllowNames {
-		if _, isSet := set[label]; isSet && (label != AllowMode || watches(set)) {
+		if _, isSet := set[label]; isSet && (label != AllowMode || Watches(set)) {
 			names = append(names, label)
 		}
 	}
 	return names
 }
 
-// watches is false for an invalid mode, so that a mistake results in enforcement.
-func watches(set map[string]string) bool { return Value(set, AllowMode) == ModeWatch }
+// LostPolicies returns the lists that the labels of a service or network enforce in old, but not in next.
+func LostPolicies(old, next map[string]string) (lost []string) {
+	enforced := func(set map[string]string, label string) bool {
+		_, isSet := set[label]
+		return isSet && !Watches(set)
+	}
+	for _, label := range []string{AllowFrom, AllowTo} {
+		if enforced(old, label) && !enforced(next, label) {
+			lost = append(lost, label)
+		}
+	}
+	return lost
+}
+
+// Watches reports whether the labels select watch mode. It is false for an invalid mode, so that a mistake results in
+// enforcement.
+func Watches(set map[string]string) bool { return Value(set, AllowMode) == ModeWatch }
 
 // InboundPolicy returns the policy for connections to a service on a network, or nil if all clients are allowed. For
 // published ports, network is nil.
@@ -45,7 +60,7 @@ func InboundPolicy(service, network map[string]string) *AllowPolicy {
 	if _, ownMode := service[AllowMode]; p == nil || p.Implied && ownMode {
 		return policyOf(AllowFrom, service)
 	} else if ownMode {
-		p.Watch = watches(service)
+		p.Watch = Watches(service)
 	}
 	p.Inherited = true
 	return p
@@ -56,10 +71,10 @@ func EgressPolicy(service map[string]string) *AllowPolicy { return policyOf(Allo
 
 func policyOf(label string, set map[string]string) *AllowPolicy {
 	value, isSet := set[label]
-	if !isSet && !watches(set) {
+	if !isSet && !Watches(set) {
 		return nil
 	}
-	p := &AllowPolicy{Watch: watches(set), Implied: !isSet}
+	p := &AllowPolicy{Watch: Watches(set), Implied: !isSet}
 	if isSet {
 		entries, err := ParseAllowList(label, value)
 		p.Entries, p.Invalid = entries, err != nil

@@ -75,6 +75,17 @@ type Auth struct {
 	Provider AuthProvider
 }
 
+// Method returns "basic" or "forward", or "" if clients need not sign in.
+func (a Auth) Method() string {
+	switch {
+	case !a.Required:
+		return ""
+	case a.Service != "":
+		return "forward"
+	}
+	return "basic"
+}
+
 // AuthProvider contains the values of HTTPAuthProvider and HTTPAuthStacks.
 type AuthProvider struct {
 	Port   uint16

@@ -129,7 +129,7 @@ func describeCopy(v View, volume, nodeID string, tasks []*api.Task) api.VolumeCo
 	if orchestrate.Down(n) {
 		c.Message = "the node " + absence(v, nodeID)
 	}
-	if mayRunTasks(n) && len(tasks) > 0 {
+	if n.MayRunTasks() && len(tasks) > 0 {
 		c.Message = "the node is down, but may still be running its tasks"
 	}
 	if m := lastMove(v, volume); m != nil && m.From == nodeID && m.Undecided() {

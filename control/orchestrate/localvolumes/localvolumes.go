@@ -10,8 +10,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/moby/moby/api/types/swarm"
-
 	"shoal/control/api"
 	"shoal/control/orchestrate"
 	"shoal/control/template"
@@ -88,13 +86,6 @@ func absence(v View, nodeID string) string {
 		return "was removed"
 	}
 	return "is down"
-}
-
-// mayRunTasks reports whether a node, which may be nil, is down without having stopped its containers. Containers keep
-// running while shoald is stopped or cannot reach the managers.
-func mayRunTasks(n *api.Node) bool {
-	return n != nil && n.Status.State != swarm.NodeStateReady && n.Status.Message != api.MessageHalted &&
-		n.Status.Message != api.MessageLeft
 }
 
 // namedNodes is how many nodes a message lists.

@@ -128,7 +128,7 @@ func unavailable(v View, volume, nodeID string) string {
 	case len(n.Survivors) > 0:
 		return fmt.Sprintf("volume %s is on node %s, whose machine is up and keeps running its tasks: start shoald "+
 			"on that node", volume, host)
-	case mayRunTasks(n):
+	case n.MayRunTasks():
 		return fmt.Sprintf("volume %s is on node %s, which is down, but may still be running its tasks: start the "+
 			"node or its shoald, or run `netctl node rm --force %[2]s` if the node is lost or has left", volume, host)
 	case n.Status.State != swarm.NodeStateReady:

@@ -192,7 +192,7 @@ func unboundSlots(v View, users []user, volume string) (claims []api.VolumeClaim
 // their predecessors may still be running there. Otherwise, the node is nil.
 func UnconfirmedStop(v View, op api.Op) (n *api.Node, volume string) {
 	b, ok := op.Object.(*api.VolumeBinding)
-	if ok && op.Action != api.ActionDelete && b.Released && mayRunTasks(v.Node(b.NodeID)) &&
+	if ok && op.Action != api.ActionDelete && b.Released && v.Node(b.NodeID).MayRunTasks() &&
 		(isClaimed(v, b.Volume, b.NodeID) || isInUse(v, b.Volume, b.NodeID)) && !addressReused(v, v.Node(b.NodeID)) {
 		return v.Node(b.NodeID), b.Volume
 	}
