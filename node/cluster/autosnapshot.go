@@ -27,7 +27,8 @@ func (m *member) keepSnapshots(ctx context.Context, mgr *manager.Manager) {
 	}
 	defer m.setSnapshotError(nil)
 	for {
-		changed := mgr.Store().Changed(api.KindCluster) // the protocol version is part of the cluster object
+		// The cluster object changes with the protocol version, the join tokens and the removal of a node.
+		changed := mgr.Store().Changed(api.KindCluster, api.KindUser)
 		m.setSnapshotError(m.snapshots.Sync(time.Now(), mgr.Store()))
 		select {
 		case <-ctx.Done():

@@ -20,19 +20,20 @@ import (
 
 const (
 	timeLayout = "20060102T150405Z"
-	// scheduled is the Reason of a snapshot that was not saved for an upgrade.
-	scheduled = "scheduled"
+	// scheduled and revocation are the Reasons of snapshots that were not saved for an upgrade.
+	scheduled  = "scheduled"
+	revocation = "revocation"
 )
 
 // namePattern matches CLUSTER-SEQUENCE-TIME-REASON.snapshot.
-var namePattern = regexp.MustCompile(`^(\w+)-(\d+)-(\d{8}T\d{6}Z)-(scheduled|protocol\d+)\.snapshot$`)
+var namePattern = regexp.MustCompile(`^(\w+)-(\d+)-(\d{8}T\d{6}Z)-(scheduled|revocation|protocol\d+)\.snapshot$`)
 
 // Snapshot describes an automatic snapshot.
 type Snapshot struct {
 	Name, Path string
 	// Cluster is the beginning of the cluster's ID.
 	Cluster string
-	// Reason is "scheduled", or "protocol4" for the last state of protocol version 4.
+	// Reason is "scheduled", "revocation", or "protocol4" for the last state of protocol version 4.
 	Reason  string
 	Created time.Time
 	Size    int64

@@ -21,9 +21,10 @@ import (
 const (
 	minInterval = time.Minute
 	maxInterval = 12 * time.Hour
-	// Upgrades are counted separately, so that their snapshots outlast the scheduled snapshots.
-	keepScheduled = 6
-	keepUpgrades  = 2
+	// Each reason is counted separately, so that frequent snapshots do not displace the others.
+	keepScheduled   = 6
+	keepUpgrades    = 2
+	keepRevocations = 1
 	// clusterPrefix is the number of characters of the cluster's ID in a name.
 	clusterPrefix = 8
 )
@@ -40,6 +41,8 @@ type Keeper struct {
 	resealed bool
 	// upgrade is waiting to be saved.
 	upgrade *store.Upgrade
+	// saved describes the newest snapshot. It is nil until that snapshot was read or written.
+	saved grants
 }
 
 // NewKeeper returns a Keeper. unlockKey is the key that locks the node's disk, or nil.
@@ -72,10 +75,10 @@ func (k *Keeper) Sync(now time.Time, s *store.Store) error {
 		return nil // wait for SetKey, because the state contains the new unlock key
 	}
 	resealErr := k.reseal() // a file that cannot be sealed must not prevent new snapshots
-	if err := errors.Join(k.saveUpgrade(), k.saveScheduled(now, view)); err != nil {
+	if err := errors.Join(k.saveUpgrade(), k.saveScheduled(now, view), k.saveRevocation(now, view)); err != nil {
 		return k.failure("save a snapshot", err)
 	}
-	if err := k.prune(keepScheduled, keepUpgrades); err != nil {
+	if err := k.prune(keepScheduled, keepUpgrades, keepRevocations); err != nil {
 		return k.failure("remove old snapshots", err)
 	}
 	if resealErr != nil {
@@ -96,8 +99,8 @@ func (k *Keeper) failure(operation string, err error) error {
 func (k *Keeper) RemoveAll() error {
 	k.writing.Lock()
 	defer k.writing.Unlock()
-	k.key, k.oldKeys, k.upgrade = nil, nil, nil
-	return k.prune(0, 0)
+	k.key, k.oldKeys, k.upgrade, k.saved = nil, nil, nil, nil
+	return k.prune(0, 0, 0)
 }
 
 // scan returns the cluster's snapshots, newest first. It removes the partial files that a crash has left.
@@ -164,7 +167,11 @@ func (k *Keeper) save(existing []Snapshot, created time.Time, reason string, vie
 	if err := backup.Write(&content, view); err != nil {
 		return err
 	}
-	return k.write(filepath.Join(k.dir, fileName(k.cluster, sequence, created, reason)), content.Bytes())
+	err := k.write(filepath.Join(k.dir, fileName(k.cluster, sequence, created, reason)), content.Bytes())
+	if err == nil {
+		k.saved = grantsOf(view)
+	}
+	return err
 }
 
 func (k *Keeper) write(path string, plain []byte) error {
@@ -175,13 +182,15 @@ func (k *Keeper) write(path string, plain []byte) error {
 	return durable.WritePlain(path, content, 0o600)
 }
 
-func (k *Keeper) prune(scheduledLeft, upgradesLeft int) error {
+func (k *Keeper) prune(scheduledLeft, upgradesLeft, revocationsLeft int) error {
 	list, err := k.scan()
 	for _, s := range list {
 		switch {
 		case s.Reason == scheduled && scheduledLeft > 0:
 			scheduledLeft--
-		case s.Reason != scheduled && upgradesLeft > 0:
+		case s.Reason == revocation && revocationsLeft > 0:
+			revocationsLeft--
+		case s.Reason != scheduled && s.Reason != revocation && upgradesLeft > 0:
 			upgradesLeft--
 		default:
 			err = errors.Join(err, os.Remove(s.Path))
