@@ -100,6 +100,8 @@ var additions = withKinds(map[string]addition{
 
 	"node.Capabilities.Conditions": {5, "problem codes"},
 	taskCause:                      {5, "problem codes"},
+
+	"cluster.RemovedNodes": {RemovalVersion, "records of removed nodes"},
 })
 
 // taskCause is removed from every operation instead of blocking it, because the task's status has the same information.

@@ -39,6 +39,8 @@ type SessionRequest struct {
 	// Has says what the node has from earlier sessions: for each bucket of objects, the total of their sums. A leader
 	// that does not know the field sends everything.
 	Has []uint64 `json:",omitempty"`
+	// Host is the address that the node advertises. Nodes before protocol version 6 do not send it.
+	Host string `json:",omitempty"`
 }
 
 // Report is a node's heartbeat to the managers, with everything that has changed on the node.
@@ -167,7 +169,7 @@ func clusterForNodes(o Object) Object {
 	out.UnlockKey, out.HTTP, out.Remote = nil, out.HTTP.WithoutKeys(), RemoteAccess{}
 	out.JoinTokens = swarm.JoinTokens{}
 	out.Spec.CAConfig.SigningCAKey = ""
-	out.NextNodeNumber, out.Removals = 0, 0
+	out.NextNodeNumber, out.Removals, out.RemovedNodes = 0, 0, nil
 	return &out
 }
 

@@ -64,6 +64,8 @@ type Cluster struct {
 	// Removals counts the nodes that were removed. The state machine increments it in the transaction that removes a
 	// node.
 	Removals uint64 `json:",omitempty"`
+	// RemovedNodes lists the most recently removed nodes, the newest last.
+	RemovedNodes []RemovedNode `json:",omitempty"`
 	// TunnelKeys tells which keys of encrypted networks are valid; zero until the leader has begun the first epoch.
 	TunnelKeys KeyEpochs `json:"TunnelKeys,omitzero"`
 	// NextNodeNumber is the lowest number that no node has ever had.

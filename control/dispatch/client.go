@@ -56,6 +56,8 @@ type Client struct {
 	RPC *rpc.Client
 	// NodeID is the id of this node.
 	NodeID string
+	// Host is the address that this node advertises. The leader uses it to detect clones. It may be empty.
+	Host string
 	// Managers returns host:port of every manager that is known now.
 	Managers func() []string
 	// Logger logs sessions that end; nil means slog.Default().
@@ -117,7 +119,7 @@ func (c *Client) begin(addr string, abandon context.CancelCauseFunc) {
 
 // Run keeps a session with the leader until ctx ends, and returns ctx's error. It passes assignments to onAssignment,
 // in order and one at a time, and sends reports and heartbeats. After any failure it looks for the leader again. Each
-// session begins with a full report and a full assignment.
+// session begins with a full report and a full assignment. Run returns early with an rpc.FinalRejection.
 func (c *Client) Run(ctx context.Context, onAssignment func(api.Assignment) error, source Source) error {
 	search := &rpc.LeaderSearch{Managers: c.Managers}
 	c.sessions, c.heartbeats = c.RPC.CloneForSession(), c.RPC.Clone()
@@ -134,6 +136,9 @@ func (c *Client) Run(ctx context.Context, onAssignment func(api.Assignment) erro
 		began, err := c.session(ctx, addr, onAssignment, source)
 		if ctx.Err() != nil {
 			break
+		}
+		if rpc.FinalRejection(err) != nil {
+			return err
 		}
 		c.logger().Debug("session with a manager ended", "manager", addr, "error", err)
 		if began || rpc.TimedOut(err) || errors.Is(err, errAbandoned) { // the connection may be dead
@@ -207,7 +212,7 @@ func awaitRemoval(session context.Context, err error) error {
 func (c *Client) open(ctx context.Context, addr string) (*rpc.Stream, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	late := time.AfterFunc(openTimeout, cancel)
-	request := api.SessionRequest{Pieces: true, Has: c.received.totals[:]}
+	request := api.SessionRequest{Pieces: true, Has: c.received.totals[:], Host: c.Host}
 	stream, err := c.sessions.Stream(ctx, addr, sessionPath, request)
 	if late.Stop() {
 		return stream, err
@@ -279,7 +284,10 @@ func (c *Client) callLeader(ctx context.Context, path string, in, out any) error
 	answered, err := c.RPC.AskLeader(ctx, rpc.LeaderRequest{
 		Managers: c.Managers, Path: path, In: in, Out: out, Timeout: leaderTimeout,
 		// Errors of the way to the manager wrap an api.Error, so errors.As would take them for its answer.
-		Again: func(err error) bool { _, refused := any(err).(*api.Error); return !refused },
+		Again: func(err error) bool {
+			_, refused := any(err).(*api.Error)
+			return !refused && !errors.As(err, new(*rpc.RejectedError))
+		},
 	})
 	if answered || ctx.Err() != nil { // a search that the caller has ended says nothing about the leader
 		return err

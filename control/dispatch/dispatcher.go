@@ -33,6 +33,9 @@ type Config struct {
 	// Liveness returns whether other nodes can reach a node that the leader does not hear from. The first call starts
 	// to ask them, and may return Unknown. nil means Unknown for every node.
 	Liveness func(nodeID string) Liveness
+	// CheckMachine returns an error if the machine that advertises the host may not open the node's session. It may be
+	// nil.
+	CheckMachine func(ctx context.Context, nodeID, host string) error
 	// Logger logs nodes that go down and reports that are refused; nil means slog.Default().
 	Logger *slog.Logger
 }
@@ -184,6 +187,9 @@ func (d *Dispatcher) serveSession(w http.ResponseWriter, r *http.Request) error 
 		}
 	}
 	t, err := d.admit(peer.NodeID)
+	if err == nil && d.cfg.CheckMachine != nil {
+		err = d.cfg.CheckMachine(r.Context(), peer.NodeID, asked.Host)
+	}
 	if err != nil {
 		return err
 	}

@@ -105,7 +105,7 @@ func (m member) AdmitVoter(_ context.Context, nodeID, addr string, _ *uint64) er
 func (c *cluster) serve(t *testing.T, nodeID string) string {
 	l := must(net.Listen("tcp", "127.0.0.1:0"))
 	addr := l.Addr().String()
-	mux := rpc.NewMux(func(ca.Identity) error {
+	mux := rpc.NewMux(func(ca.Identity, string) error {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if c.strangers > 0 {

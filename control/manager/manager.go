@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -38,6 +39,10 @@ type Node interface {
 	// Superseded is called repeatedly once the manager at addr was made the only member of a newer Raft group: this
 	// manager must then become a worker there.
 	Superseded(addr string)
+	// Expel is called when another manager has rejected this node for good.
+	Expel(*rpc.RejectedError)
+	// RunsAt reports whether the machine at a gossip address proves that it is the node.
+	RunsAt(ctx context.Context, nodeID string, gossipAddr netip.AddrPort) bool
 }
 
 // Config configures a Manager. All fields are required except Autolock, Dial, Election, WasMember, Recover and
@@ -89,6 +94,7 @@ type Manager struct {
 	known      *store.Store // the last state on disk at the start, see DisplayStore
 	showsKnown atomic.Bool
 	started    time.Time
+	rejected   rejectedMachines
 }
 
 // Start starts a manager with the state in its directory. It belongs to no cluster until Bootstrap is called or
@@ -97,6 +103,7 @@ func Start(cfg Config) (*Manager, error) {
 	m := &Manager{cfg: cfg, store: store.New(), client: cfg.Client, caughtUp: make(chan struct{}), started: time.Now()}
 	m.dispatcher = dispatch.New(dispatch.Config{
 		Store: m.store, Propose: m.proposeHere, Leader: m.leader, Liveness: cfg.Node.Liveness, Logger: cfg.Logger,
+		CheckMachine: m.checkMachine,
 	})
 	opened := make(chan struct{})
 	m.server = rpc.New(rpc.Config{

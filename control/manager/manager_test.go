@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
@@ -68,6 +69,14 @@ func (m *one) Superseded(by string) {
 	default:
 	}
 }
+
+// Expel implements Node.
+func (m *one) Expel(rejection *rpc.RejectedError) {
+	m.g.Errorf("%s was expelled: %v", m.addr, rejection)
+}
+
+// RunsAt implements Node.
+func (*one) RunsAt(context.Context, string, netip.AddrPort) bool { return false }
 
 func (g *group) ctx(limit time.Duration) context.Context {
 	withTimeout := stall.WithTimeout

@@ -10,7 +10,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
-	"shoal/control/ca"
 	"shoal/control/raftnode"
 )
 
@@ -91,23 +90,6 @@ func same(a, b *swarm.ManagerStatus) bool {
 		return a == b
 	}
 	return *a == *b
-}
-
-// admit refuses a certificate whose node was removed or, on routes that only managers may call, is no longer a
-// manager.
-func (m *Manager) admit(id ca.Identity) error {
-	view := m.store.View()
-	if view.Cluster() == nil {
-		return nil // this manager has just joined and has no list of nodes yet
-	}
-	n := view.Node(id.NodeID)
-	if n == nil {
-		return api.Errorf(api.Forbidden, "node %s is not a member of the cluster", id.NodeID)
-	}
-	if id.Role == swarm.NodeRoleManager && n.Spec.Role != swarm.NodeRoleManager {
-		return api.Errorf(api.Forbidden, "node %s is no longer a manager", id.NodeID)
-	}
-	return nil
 }
 
 // RaftStats returns statistics about this manager's Raft member.
@@ -195,6 +177,9 @@ func managersOf(nodes []*api.Node) map[string]bool {
 // and becomes a voter once it has caught up. last is the last index of its log, nil from managers of a version that
 // does not send it.
 func (m *Manager) AdmitVoter(ctx context.Context, id, addr string, last *uint64) error {
+	if err := m.checkMachine(ctx, id, hostOf(addr)); err != nil { // a clone would take over the original's vote
+		return err
+	}
 	m.changing.Lock()
 	defer m.changing.Unlock()
 	node := m.store.View().Node(id)

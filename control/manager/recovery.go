@@ -2,12 +2,20 @@ package manager
 
 import (
 	"context"
+	"errors"
+	"net"
 	"net/http"
+	"slices"
+	"strconv"
 	"time"
+
+	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
 	"shoal/control/backup"
+	"shoal/control/ca"
 	"shoal/control/raftnode"
+	"shoal/control/rpc"
 	"shoal/control/store"
 	"shoal/internal/wait"
 )
@@ -20,44 +28,34 @@ const (
 	groupWait = time.Second
 )
 
-// groupReply holds the number of a manager's Raft group, see raftnode.Node.Group.
-type groupReply struct {
-	Group uint64 `json:"Group"`
-}
-
-// serveGroup returns this manager's Raft group to any node, including one that this manager no longer counts as a
-// manager.
-func (m *Manager) serveGroup(context.Context, string, struct{}) (groupReply, error) {
-	group, err := m.raft.Group()
-	return groupReply{group}, err
-}
-
 // groupOf asks a manager for the number of its Raft group. A manager of an older version does not have this route and
 // belongs to group 0.
 func (m *Manager) groupOf(ctx context.Context, addr string) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, groupWait)
 	defer cancel()
 	var reply groupReply
-	err := m.client.Call(ctx, addr, http.MethodPost, groupPath, struct{}{}, &reply)
+	err := m.client.Call(ctx, addr, http.MethodPost, groupPath, groupRequest{}, &reply)
 	if api.KindOf(err) == api.NotFound {
 		return 0, nil
 	}
 	return reply.Group, err
 }
 
-// watchGroups calls Node.Superseded when a manager that Raft cannot reach was made the only member of a newer group
-// (`swarm init --force-new-cluster`). This manager must then stop leading for good: otherwise two clusters would give
+// watchGroups detects that a manager which Raft cannot reach belongs to a newer group, after `swarm init
+// --force-new-cluster` or a restore. This manager must then stop leading for good: otherwise two clusters would give
 // orders to the same nodes.
 func (m *Manager) watchGroups(ctx context.Context) error {
-	for {
-		changed, members := m.raft.Changed(), m.raft.Members()
-		if by := m.newerGroup(ctx, members); by != "" {
-			m.cfg.Logger.Error("another manager was recovered with --force-new-cluster: this manager discards its "+
-				"state and becomes a worker", "manager", by)
-			m.cfg.Node.Superseded(by)
+	for round := 0; ; round++ {
+		changed := m.raft.Changed()
+		members := m.raft.Members()
+		for _, member := range members {
+			if !member.Reachable {
+				m.compareGroup(ctx, member.Addr)
+			}
 		}
 		var again <-chan time.Time
 		if raftnode.CountReachable(members) < len(members) {
+			m.askDownWorker(ctx, round)
 			changed, again = nil, time.After(groupPeriod)
 		}
 		select {
@@ -69,21 +67,40 @@ func (m *Manager) watchGroups(ctx context.Context) error {
 	}
 }
 
-// newerGroup returns the address of a manager that belongs to a newer group, "" when none is found.
-func (m *Manager) newerGroup(ctx context.Context, members []raftnode.Member) string {
+// askDownWorker asks one of the workers that are down whether this manager was removed. The recovered manager may have
+// been replaced since, by a worker that was promoted. Only that worker's own response counts, because its address may
+// now belong to a machine that tests a backup.
+func (m *Manager) askDownWorker(ctx context.Context, round int) {
+	down := slices.DeleteFunc(slices.Clone(m.store.View().Nodes()), func(n *api.Node) bool {
+		return n.IsManager() || n.Tunneled || n.Status.State != swarm.NodeStateDown || n.Status.Addr == ""
+	})
+	if len(down) == 0 {
+		return
+	}
+	worker := down[round%len(down)]
+	_, err := m.groupOf(ctx, net.JoinHostPort(worker.Status.Addr, strconv.Itoa(api.ControlPort)))
+	if rejection := rpc.FinalRejection(err); rejection != nil && rejection.Manager == worker.ID {
+		m.cfg.Node.Expel(rejection)
+	}
+}
+
+// compareGroup ends this manager's work if the manager at addr has removed it, or belongs to a newer group.
+func (m *Manager) compareGroup(ctx context.Context, addr string) {
 	own, err := m.raft.Group()
 	if err != nil {
-		return ""
+		return
 	}
-	for _, member := range members {
-		if member.Reachable {
-			continue
-		}
-		if group, err := m.groupOf(ctx, member.Addr); err == nil && group > own {
-			return member.Addr
-		}
+	group, err := m.groupOf(ctx, addr)
+	rejection, rejected := errors.AsType[*rpc.RejectedError](err)
+	switch {
+	case rejected && (rejection.Reason == rpc.Removed || rejection.Group > own):
+		// The newer group may have no record of the removal, for example because an upgrade was pending.
+		m.cfg.Node.Expel(&rpc.RejectedError{Reason: rpc.Removed, Message: rejection.Message})
+	case err == nil && group > own:
+		m.cfg.Logger.Error("another manager has recovered the cluster: this manager discards its state and becomes "+
+			"a worker", "manager", addr)
+		m.cfg.Node.Superseded(addr)
 	}
-	return ""
 }
 
 // joinGroup makes this manager, which has no log yet, a member of the newest group that any reachable manager belongs
@@ -104,22 +121,62 @@ func (m *Manager) joinGroup(ctx context.Context) {
 }
 
 // TakeOver waits until this manager leads the new Raft group that Config.Recover made, and then demotes the other
-// managers, whose majority was given up, to workers. One that comes back joins as a worker and keeps its tasks.
+// managers, whose majority was given up, to workers. One that comes back joins as a worker and keeps its tasks. If
+// there were other managers, it also replaces the join tokens.
 func (m *Manager) TakeOver(ctx context.Context) error {
 	if err := m.untilLeading(ctx); err != nil {
 		return err
 	}
+	return m.proposeRecovery(ctx, func(v *store.View) ([]api.Op, error) {
+		ops := backup.DemoteOthers(v, m.cfg.NodeID)
+		if len(ops) == 0 {
+			return nil, nil // the only manager is changing its address
+		}
+		tokens, err := replaceTokens(v)
+		return append(ops, tokens...), err
+	})
+}
+
+// proposeRecovery proposes what plan returns. It tries again if the leader's own loops have changed an object.
+func (m *Manager) proposeRecovery(ctx context.Context, plan func(*store.View) ([]api.Op, error)) error {
 	for {
-		err := m.Propose(ctx, backup.DemoteOthers(m.store.View(), m.cfg.NodeID))
+		ops, err := plan(m.store.View())
+		if err == nil {
+			err = m.Propose(ctx, ops)
+		}
 		if api.KindOf(err) != api.OutOfSequence || ctx.Err() != nil {
 			return err
-		} // the leader's own loops have changed one of the nodes meanwhile: try again
+		}
 	}
 }
 
-// BootstrapFrom creates a cluster from a saved state, with this manager as its only one. It then proposes the
-// operations that ops derives from the restored state.
+// replaceTokens returns the operation that replaces the join tokens. A recovered state may be older than their last
+// rotation, so it may contain tokens that have leaked.
+func replaceTokens(v *store.View) ([]api.Op, error) {
+	c := v.Cluster().Copy()
+	for tokens, cert := range map[*swarm.JoinTokens][]byte{
+		&c.JoinTokens: c.CACert, &c.CARotation.JoinTokens: c.CARotation.Cert,
+	} {
+		if len(cert) == 0 {
+			continue
+		}
+		root, err := ca.ParseAuthority(cert)
+		if err != nil {
+			return nil, err
+		}
+		*tokens = swarm.JoinTokens{Worker: ca.NewToken(root).Reveal(), Manager: ca.NewToken(root).Reveal()}
+	}
+	return []api.Op{api.Update(c)}, nil
+}
+
+// BootstrapFrom creates a cluster from a saved state, with this manager as its only one. It then replaces the join
+// tokens, and proposes the operations that ops derives from the restored state.
 func (m *Manager) BootstrapFrom(ctx context.Context, saved *store.View, ops func(*store.View) ([]api.Op, error)) error {
+	// The group must be newer than that of the lost managers, in case they return. A backup does not contain their
+	// number, but it counts recoveries from zero or from the time of an earlier restore.
+	if err := m.raft.JoinGroup(uint64(max(time.Now().Unix(), 1))); err != nil {
+		return err
+	}
 	if err := m.raft.Bootstrap(); err != nil {
 		return err
 	}
@@ -129,11 +186,10 @@ func (m *Manager) BootstrapFrom(ctx context.Context, saved *store.View, ops func
 	if err := m.raft.Restore(ctx, saved); err != nil {
 		return err
 	}
-	changes, err := ops(m.store.View())
-	if err != nil {
+	if err := m.proposeRecovery(ctx, replaceTokens); err != nil {
 		return err
 	}
-	return m.Propose(ctx, changes)
+	return m.proposeRecovery(ctx, ops)
 }
 
 // untilLeading waits until this manager leads and has applied its whole log.

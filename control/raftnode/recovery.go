@@ -18,8 +18,9 @@ import (
 var groupKey = []byte("ShoalRaftGroup")
 
 // Group returns the number of the Raft group that this member belongs to: 0 for the one that `swarm init` created,
-// plus one for each recovery from a lost majority. Members of different groups do not connect to each other, so
-// managers that come back after a recovery cannot outvote the recovered one with their old log.
+// or the Unix time of a restore, plus one for each recovery from a lost majority. Members of different groups do not
+// connect to each other, so managers that come back after a recovery cannot outvote the recovered one with their old
+// log.
 func (n *Node) Group() (uint64, error) {
 	group, err := n.log.GetUint64(groupKey)
 	if err != nil {

@@ -45,6 +45,8 @@ type errorBody struct {
 	// NotLeader marks a NotLeaderError, Leader is its field.
 	NotLeader bool   `json:"notLeader,omitempty"`
 	Leader    string `json:"leader,omitempty"`
+	// Rejected is set for a RejectedError.
+	Rejected *RejectedError `json:"rejected,omitempty"`
 }
 
 // encodeError returns the status and the body for an error. An error without an api.Error in its chain is sent as
@@ -55,6 +57,7 @@ func encodeError(err error) (int, errorBody) {
 	if errors.As(err, &notLeader) {
 		body.NotLeader, body.Leader = true, notLeader.Leader
 	}
+	body.Rejected, _ = errors.AsType[*RejectedError](err)
 	return body.Kind.HTTPStatus(), body
 }
 
@@ -74,6 +77,9 @@ func decodeError(what string, res *http.Response) error {
 func (b errorBody) err() error {
 	if b.NotLeader {
 		return &NotLeaderError{Leader: b.Leader}
+	}
+	if b.Rejected != nil {
+		return b.Rejected
 	}
 	return &api.Error{Kind: b.Kind, Message: b.Message}
 }

@@ -66,11 +66,14 @@ type Route struct {
 	Roles []swarm.NodeRole
 }
 
+// AdmitFunc decides whether a node may call a route. from is the caller's host:port.
+type AdmitFunc func(id ca.Identity, from string) error
+
 // Mux is the table of routes. All must be registered before the server serves.
 type Mux struct {
 	routes *http.ServeMux
 	list   []Route
-	admit  func(ca.Identity) error
+	admit  AdmitFunc
 	// memory bounds how many bytes the requests of each node take at once, so that no single node can use up the
 	// manager's memory.
 	memory *wait.Semaphores[string]
@@ -80,7 +83,7 @@ type Mux struct {
 // returns an error for a node whose certificate is still valid, but which was removed or has another role by now.
 // admit gets the role that the route needs. So a demoted manager may still do what any worker may, such as request
 // its new certificate.
-func NewMux(admit func(ca.Identity) error) *Mux {
+func NewMux(admit AdmitFunc) *Mux {
 	m := &Mux{routes: http.NewServeMux(), admit: admit, memory: wait.NewSemaphores[string](nodeMemory)}
 	m.Open("/", SmallLimits, func(_ http.ResponseWriter, r *http.Request) error {
 		return api.Errorf(api.NotFound, "no route %s %s on the control port", r.Method, r.URL.Path)
@@ -138,7 +141,7 @@ func (m *Mux) require(limits Limits, h Handler, roles []swarm.NodeRole) http.Han
 	}
 }
 
-func authorize(r *http.Request, admit func(ca.Identity) error, roles []swarm.NodeRole) (ca.Identity, error) {
+func authorize(r *http.Request, admit AdmitFunc, roles []swarm.NodeRole) (ca.Identity, error) {
 	peer, ok := ca.PeerOf(r.TLS)
 	if !ok {
 		return peer, api.Errorf(api.Forbidden, "%s requires a %s certificate", r.URL.Path, roleWords(roles))
@@ -154,7 +157,7 @@ func authorize(r *http.Request, admit func(ca.Identity) error, roles []swarm.Nod
 	if slices.Contains(roles, swarm.NodeRoleWorker) {
 		used.Role = swarm.NodeRoleWorker
 	}
-	return peer, admit(used)
+	return peer, admit(used, r.RemoteAddr)
 }
 
 func roleWords(roles []swarm.NodeRole) string {

@@ -67,7 +67,7 @@ const mgr, wrk = swarm.NodeRoleManager, swarm.NodeRoleWorker
 
 type echo struct{ Text, Peer string }
 
-func routes(admit func(ca.Identity) error) *Mux {
+func routes(admit AdmitFunc) *Mux {
 	mux := NewMux(admit)
 	answer := func(w http.ResponseWriter, r *http.Request) error {
 		var in echo
@@ -129,7 +129,7 @@ func TestClientRefusesAWorkerAsServer(t *testing.T) {
 
 func TestAdmitRefuses(t *testing.T) {
 	root := newRoot()
-	s := serveMux(t, source(root, "m1", mgr), routes(func(id ca.Identity) error {
+	s := serveMux(t, source(root, "m1", mgr), routes(func(id ca.Identity, _ string) error {
 		return api.Errorf(api.Forbidden, "node %s was removed", id.NodeID)
 	}))
 	err := client(t, source(root, "w1", wrk)).Call(t.Context(), s.Addr().String(), "POST", "/all", echo{}, nil)
@@ -140,7 +140,7 @@ func TestAdmitRefuses(t *testing.T) {
 
 func TestADemotedManagerIsAWorker(t *testing.T) {
 	root := newRoot()
-	s := serveMux(t, source(root, "m1", mgr), routes(func(id ca.Identity) error {
+	s := serveMux(t, source(root, "m1", mgr), routes(func(id ca.Identity, _ string) error {
 		if id.Role == mgr {
 			return api.Errorf(api.Forbidden, "node %s is no longer a manager", id.NodeID)
 		}

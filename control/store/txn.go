@@ -192,10 +192,11 @@ func (t *txn) delete(old api.Object) error {
 	return t.addPendingRelease(old, nil)
 }
 
-// countRemoval increments the cluster's Removals when a node is deleted, since the gossip keys that the node had must
-// be replaced.
+// countRemoval records the deletion of a node in the cluster. The gossip keys that the node had must be replaced, and
+// its machine must stop if it returns.
 func (t *txn) countRemoval(old api.Object) error {
-	if old.ObjectKind() != api.KindNode {
+	node, isNode := old.(*api.Node)
+	if !isNode {
 		return nil
 	}
 	c := t.cluster()
@@ -203,7 +204,7 @@ func (t *txn) countRemoval(old api.Object) error {
 		return nil
 	}
 	next := *c
-	next.Removals++
+	next.RecordRemoval(node)
 	return t.put(c, t.stamp(c, &next))
 }
 

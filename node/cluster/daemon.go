@@ -26,6 +26,9 @@ type Daemon interface {
 	StopStandalone()
 	// ReplaceStandalone stops the standalone agent and calls start. No other agent starts until start returns.
 	ReplaceStandalone(start func() error) error
+	// StopClusterTasks releases the floating addresses, and stops and removes the containers of tasks. It keeps their
+	// anonymous volumes. No MemberAgent is running.
+	StopClusterTasks(context.Context) error
 	// RemoveClusterResources removes the containers and volumes of the cluster, and the node's network unless
 	// HasStandalone is true. No MemberAgent is running.
 	RemoveClusterResources(context.Context) error

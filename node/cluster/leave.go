@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"shoal/control/api"
@@ -27,7 +26,9 @@ const (
 // and deletes the cluster's files. A node that takes no part in its cluster has both from an earlier run. Its own
 // containers and networks go on.
 func (n *Node) Leave(ctx context.Context, force bool) error {
+	n.resuming.Lock()
 	m, err := n.beginLeave(force)
+	n.resuming.Unlock()
 	if err != nil {
 		return err
 	}
@@ -69,7 +70,7 @@ func (n *Node) beginLeave(force bool) (*member, error) {
 	case n.busy:
 		return nil, ErrBusy
 	case m == nil && n.excluded != nil:
-		if !force {
+		if !force && !IsExpelled(n.excluded) {
 			return nil, api.Errorf(api.Unavailable, "%s. Use `--force` to leave the swarm anyway", n.excluded)
 		}
 		n.excluded = nil
@@ -131,10 +132,8 @@ func (n *Node) ReportHalted(ctx context.Context) error {
 	if err != nil || state == nil {
 		return err
 	}
-	others := slices.DeleteFunc(slices.Clone(state.Managers), func(addr string) bool {
-		return addr == state.AdvertiseAddr
-	})
-	if len(others) == 0 {
+	others := state.otherManagers()
+	if len(others) == 0 || IsExpelled(n.checkExpelled(state.NodeID)) { // a clone would report its original as halted
 		return nil
 	}
 	if err := n.openAutolock(); err != nil { // a locked manager cannot prove who it is

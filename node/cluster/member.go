@@ -62,6 +62,7 @@ type member struct {
 func (m *member) run() error {
 	ctx, cancel := context.WithCancel(m.node.base)
 	m.ctx, m.cancel = ctx, cancel
+	m.node.hasRun.Store(true)
 	if mgr := m.manager(); mgr != nil {
 		m.runManager(ctx)
 		if mgr.LostLog() {
@@ -85,7 +86,12 @@ func (m *member) runSession(ctx context.Context) {
 	m.endSession = func() { cancel(); <-done }
 	m.goRun(func() error {
 		defer close(done)
-		return m.session.Run(talk, func(a api.Assignment) error { return m.assign(ctx, a) }, source{m})
+		err := m.session.Run(talk, func(a api.Assignment) error { return m.assign(ctx, a) }, source{m})
+		if rejection := rpc.FinalRejection(err); rejection != nil {
+			m.Expel(rejection)
+			return nil
+		}
+		return err
 	})
 }
 
@@ -292,7 +298,7 @@ func (n *Node) newMember(state *State, creds *ca.Credentials) (*member, error) {
 	m.snapshots = snapshots.NewKeeper(n.path(snapshotDir), creds.Identity.ClusterID, n.autolock.Key())
 	m.client = rpc.NewClient(m.source, m.dial)
 	m.session = &dispatch.Client{RPC: m.client, NodeID: state.NodeID, Managers: m.Managers, Logger: n.cfg.Logger,
-		WhyNoLeader: m.whyNoLeader, Usage: m.usage}
+		WhyNoLeader: m.whyNoLeader, Usage: m.usage, Host: state.advertisedHost()}
 	if state.Role != swarm.NodeRoleManager {
 		err = errors.Join(n.forgetState(), m.snapshots.RemoveAll()) // files that only managers may have
 	} else {

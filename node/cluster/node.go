@@ -14,6 +14,7 @@ import (
 	"context"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -46,6 +47,13 @@ type Node struct {
 	base     context.Context
 	fatal    chan error
 	served   join.Served
+	// expelled is set when a manager has rejected this node for good, until the node leaves.
+	expelled atomic.Pointer[expelledError]
+	// hasRun is set when the first member of this process starts.
+	hasRun atomic.Bool
+	// resuming is held while Supervise replaces the member. Leave waits for it, because scripts run
+	// `docker swarm leave` immediately after `docker node rm`.
+	resuming sync.Mutex
 
 	mu       sync.Mutex
 	busy     bool // a join, init or leave is under way

@@ -42,6 +42,9 @@ func (s source) Node() api.NodeReport {
 		if err := mgr.WriteError(); err != nil {
 			addCondition(&r, api.Condition{Code: problem.RaftWriteFailed, Object: "log", Message: err.Error()})
 		}
+		for _, condition := range mgr.Conditions() {
+			addCondition(&r, condition)
+		}
 	}
 	return r
 }

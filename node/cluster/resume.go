@@ -57,6 +57,9 @@ func (n *Node) resume() {
 			n.Stop()
 		}
 	}
+	if IsExpelled(err) {
+		n.stopExpelled()
+	}
 	if err != nil && !needsUser(err) && !errors.As(err, new(*addressError)) {
 		err = fmt.Errorf(`failed to resume this node's swarm: %w. shoald tries again every %s. To abandon the swarm, `+
 			`run "docker swarm leave --force"`, err, resumeRetry)
@@ -75,12 +78,14 @@ func (n *Node) resume() {
 	n.daemon.ResumeStandalone()
 }
 
-// needsUser reports whether resuming cannot succeed until the user unlocks the node or restores a file.
+// needsUser reports whether resuming cannot succeed until the user unlocks the node, restores a file or leaves.
 func needsUser(err error) bool {
-	return errors.Is(err, errLocked) || errors.As(err, new(*damagedError)) && !durable.RefusedBySystem(err)
+	return errors.Is(err, errLocked) || IsExpelled(err) ||
+		errors.As(err, new(*damagedError)) && !durable.RefusedBySystem(err)
 }
 
-// Supervise follows changes of the host's addresses and retries a failed resume, until ctx ends.
+// Supervise follows changes of the host's addresses, retries a failed resume and stops an expelled member, until ctx
+// ends.
 func (n *Node) Supervise(ctx context.Context) {
 	attempted := time.Now()
 	for wait.Sleep(ctx, superviseInterval) == nil {
@@ -90,6 +95,8 @@ func (n *Node) Supervise(ctx context.Context) {
 		var due bool
 		var missing *addressError
 		switch {
+		case n.expelled.Load() != nil:
+			due = !IsExpelled(excluded)
 		case m != nil:
 			due = n.hasMoved(m)
 		case errors.As(excluded, &missing):
@@ -98,11 +105,13 @@ func (n *Node) Supervise(ctx context.Context) {
 		case excluded != nil:
 			due = !needsUser(excluded) && time.Since(attempted) >= resumeRetry
 		}
+		n.resuming.Lock()
 		if due && n.beginResume(m) {
 			n.Stop()
 			n.resume()
 			attempted = time.Now()
 		}
+		n.resuming.Unlock()
 	}
 }
 
@@ -144,6 +153,9 @@ func (n *Node) rejoin() (*member, error) {
 		}
 		return nil, n.forgetTunnel(n.base, nil)
 	}
+	if err := n.checkExpelled(state.NodeID); err != nil {
+		return nil, err
+	}
 	if unlocked := n.autolock.On() && !n.autolock.Locked(); !unlocked {
 		if err := n.openAutolock(); err != nil {
 			return nil, err
@@ -161,6 +173,9 @@ func (n *Node) restoreMember(stored *State) (*member, error) {
 	stored.Role = creds.Identity.Role // a change of the role may have been interrupted
 	state, err := currentAddrs(stored)
 	if err != nil {
+		return nil, err
+	}
+	if err := n.askBeforeStart(state, creds); err != nil {
 		return nil, err
 	}
 	if !state.sameAddrs(stored) {

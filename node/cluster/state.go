@@ -80,12 +80,15 @@ func (n *Node) saveJoinState(m *State) error {
 }
 
 // clusterPaths are the files and directories below the state directory that belong to a cluster.
-var clusterPaths = []string{membershipFile, "certificates", "raft", damagedRaft, "agent/assigned.json", "network"}
+var clusterPaths = []string{
+	membershipFile, "certificates", "raft", damagedRaft, "agent/assigned.json", "network", expelledFile,
+}
 
 // forget deletes everything that belongs to the cluster. The membership file goes first: after a crash in between,
 // the node is outside the cluster and not half in it.
 func (n *Node) forget() error {
 	n.daemon.StopStandalone()
+	n.expelled.Store(nil)
 	paths := clusterPaths
 	if !n.daemon.HasStandalone() { // or else the next agent removes what is left of the cluster's tasks
 		paths = append(slices.Clip(paths), "agent")

@@ -67,8 +67,7 @@ func (d *Daemon) stopContainers(ctx context.Context) error {
 			continue
 		}
 		all.Go(func() error {
-			spec, err := d.containers.Spec(ctx, c.ID) // without it, the container still has to stop
-			err = errors.Join(err, d.containers.Stop(ctx, c.ID, "", cmp.Or(spec.StopGrace, api.DefaultStopGrace)))
+			err := d.stopContainer(ctx, c.ID)
 			if c.Labels[runtime.LabelTask] == "" {
 				return err
 			}
@@ -76,6 +75,32 @@ func (d *Daemon) stopContainers(ctx context.Context) error {
 		})
 	}
 	return all.Wait()
+}
+
+// stopContainer stops a container with its own stop signal and grace period.
+func (d *Daemon) stopContainer(ctx context.Context, id string) error {
+	spec, err := d.containers.Spec(ctx, id) // without it, the container still has to stop
+	return errors.Join(err, d.containers.Stop(ctx, id, "", cmp.Or(spec.StopGrace, api.DefaultStopGrace)))
+}
+
+// StopClusterTasks implements cluster.Daemon.
+func (d *Daemon) StopClusterTasks(ctx context.Context) error {
+	releaseErr := d.releaseAddresses()
+	list, err := d.containers.List(ctx)
+	var all errgroup.Group
+	all.SetLimit(haltedAtOnce)
+	for _, c := range list {
+		if c.Labels[runtime.LabelTask] == "" {
+			continue
+		}
+		all.Go(func() error {
+			stopErr := d.stopContainer(ctx, c.ID)
+			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), sweepTimeout)
+			defer cancel()
+			return errors.Join(stopErr, d.containers.Remove(ctx, c.ID), d.volumes.Release(ctx, c.ID, false))
+		})
+	}
+	return errors.Join(releaseErr, err, all.Wait())
 }
 
 // clearNetwork removes the node's network from the kernel, whichever run has made it, and ends the tasks' DNS server

@@ -52,7 +52,7 @@ func (d *Daemon) node() (*running, error) {
 		return nil, api.Errorf(api.Unavailable, "shoald is stopping")
 	}
 	suspended := member || excluded != nil
-	if suspended {
+	if suspended && !cluster.IsExpelled(excluded) { // an expelled node must remove the swarm's network
 		why := cmp.Or(excluded, errNoAssignment)
 		if err := cmp.Or(d.checkNoClusterContainers(why), d.checkNoIngressPorts(why)); err != nil {
 			return nil, err

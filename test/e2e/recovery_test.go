@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -63,6 +64,39 @@ func TestMajorityWiped(t *testing.T) {
 	w.undisturbed(before, after, survivor, worker)
 	w.comeBack(wiped, stale)
 	w.restoreAll(worker)
+	w.removeWhileOff(worker)
+}
+
+// removeWhileOff removes a worker whose daemon is stopped. When the daemon returns, it must stop the tasks and the
+// published port, and keep the node's volumes and its standalone container.
+func (w *world) removeWhileOff(worker lab.Host) {
+	ctx, port := w.Context(), w.routes(8240, worker)[0]
+	w.must(worker.LoadImage(ctx, labtest.Program(w, "whoami.tar")))
+	w.must(worker.Call(ctx, http.MethodPost, "/volumes/create", map[string]string{"Name": "kept"}, nil))
+	w.must(worker.Call(ctx, http.MethodPost, "/containers/create?name=own",
+		map[string]string{"Image": "shoal/whoami:latest"}, nil))
+	w.must(worker.Call(ctx, http.MethodPost, "/containers/own/start", nil, nil))
+	n, err := w.node(worker.Name)
+	w.must(err)
+	w.must(w.lab.KillDaemon(ctx, worker))
+	w.must(w.call(http.MethodDelete, "/nodes/"+n.ID+"?force=1", nil, nil))
+	w.must(w.lab.StartDaemon(ctx, worker))
+	w.eventually(time.Minute, "the removed worker stops", func() error {
+		var info struct{ Swarm swarm.Info }
+		var running []struct{ Names []string }
+		err := errors.Join(worker.Call(ctx, http.MethodGet, "/info", nil, &info),
+			worker.Call(ctx, http.MethodGet, "/containers/json", nil, &running))
+		if !strings.Contains(info.Swarm.Error, "was removed") || len(running) != 1 || running[0].Names[0] != "/own" {
+			return errors.Join(err, fmt.Errorf("it reports %q, and runs %v", info.Swarm.Error, running))
+		}
+		if _, err := port.Ask(ctx); err == nil {
+			return errors.New("it still serves the published port")
+		}
+		return nil
+	})
+	w.must(worker.Call(ctx, http.MethodPost, "/swarm/leave", nil, nil))
+	w.must(worker.Call(ctx, http.MethodGet, "/volumes/kept", nil, nil))
+	w.must(worker.Call(ctx, http.MethodDelete, "/containers/own?force=1", nil, nil))
 }
 
 // restoreAll loses every manager with its disk. A machine with the address of one of them gets the

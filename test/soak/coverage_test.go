@@ -21,6 +21,7 @@ var exemptions = []struct{ names, reason string }{
 	{"image prune,image rm,system prune", "it would remove the workload's images, and the lab has no registry"},
 	{"image build,image pull,image push", "it requires a registry or BuildKit"},
 	{"install", "it requires sshd and systemd, and test/integration/install interrupts each of its steps"},
+	{"uninstall,node reboot", "it requires sshd and systemd, and test/integration/install tests it"},
 	{"context create,context export,context import,context rm,context show,context update,context use",
 		"it does not connect to the cluster"},
 	{"adopt,migrate", "it requires dockerd"},

@@ -42,6 +42,7 @@ var operations = map[string]operation{
 	"drain":            {run: (*cluster).drain, overlaps: true, movesAddress: true},
 	"change-role":      {run: (*cluster).changeRole},
 	"rejoin":           {run: (*cluster).rejoin, movesAddress: true, removesHost: true, restarts: true},
+	"removed-returns":  {run: (*cluster).removedReturns, movesAddress: true, losesHosts: true, restarts: true},
 	"toggle-tunnel":    {run: (*cluster).toggleTunnel, movesAddress: true, removesHost: true, restarts: true},
 	"rotate-node-ca":   {run: commands("swarm ca --rotate --quiet"), overlaps: true},
 	"rotate-site-ca":   {run: (*cluster).rotateSiteCA},

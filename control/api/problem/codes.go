@@ -46,6 +46,8 @@ var (
 		"Connect to another manager to see the current state.")
 	ManagerUnreachable = define("manager-unreachable", KindManagers, Error, "Manager {node} is unreachable",
 		"Check that shoald is running on that node and that the other managers can reach that port. "+needsQuorum)
+	TwoManagers = define("two-managers", KindManagers, Notice, "The swarm tolerates no failure of a manager",
+		"Promote a third node with docker node promote NODE, or demote one of the two managers.")
 	UpgradePending = define("upgrade-pending", KindUpgrade, Notice, "An upgrade is not finished",
 		"When all nodes are upgraded and your applications work, run netctl upgrade --finish. To return to the "+
 			"previous release, run netctl upgrade --rollback.")
@@ -111,6 +113,12 @@ var (
 		onlyIPv6)
 	RemoteAccessFailed = define("remote-access-failed", KindNode, Error, "Manager {node} cannot serve remote access",
 		"Stop the process that uses the port, or choose another port: netctl remote enable --port PORT")
+	RemovedNodeActive = define("removed-node-active", KindNode, Error,
+		"Manager {node} receives requests from a machine that is not in the swarm",
+		"That machine may still run tasks and hold floating addresses. Run docker swarm leave --force on it, or shut "+
+			"it down.")
+	NodeCloned = define("node-cloned", KindNode, Notice, "Manager {node} has rejected a copy of a node",
+		"The copy has stopped its tasks. To use it as another node, run docker swarm leave on it and join the swarm.")
 	UnknownCondition = define("unknown-condition", KindNode, Error, "Node {node} reports a problem", runDrift)
 )
 

@@ -3,6 +3,7 @@
 package install
 
 import (
+	"errors"
 	"fmt"
 	"path/filepath"
 	"regexp"
@@ -10,13 +11,16 @@ import (
 	"testing"
 	"time"
 
+	"shoal/control/api"
 	"shoal/test/framework/labtest"
 	"shoal/test/framework/load"
 	"shoal/test/framework/servers"
 )
 
-// newFeature is a command that requires the current protocol version.
-const newFeature = "notify add --delay 1h ops http://127.0.0.1:9/hook"
+// hasUpgraded reports whether the managers have raised the protocol version. They then save the state from before.
+func (o operator) hasUpgraded() bool {
+	return strings.Contains(o.succeeds("snapshot ls", "NAME"), fmt.Sprint("-protocol", api.ProtocolVersion-1, "."))
+}
 
 func TestLabUpgradeAndRollBack(t *testing.T) {
 	old := servers.ReleasedPackage(t, labtest.PreviousProtocol())
@@ -50,7 +54,6 @@ func TestLabUpgradeAndRollBack(t *testing.T) {
 	o.succeeds(upgrade+from(current), "--finish")
 	allRun(current)
 	o.succeeds("status", "An upgrade is not finished")
-	o.fails(newFeature, "netctl upgrade --finish")
 	// The old release must be able to read what the new release stores.
 	o.succeeds("service update -q --force --update-parallelism 0 --update-order start-first --update-monitor 1s "+
 		"--mount-add source=data,target=/data web", "")
@@ -62,6 +65,9 @@ func TestLabUpgradeAndRollBack(t *testing.T) {
 	}
 	o.on(worker, "netctl load -i /tmp/whoami.tar && netctl run -d --name single -v single:/data shoal/whoami")
 
+	if o.hasUpgraded() {
+		t.Fatal("the protocol version has risen before --finish")
+	}
 	o.succeeds(upgrade+" --rollback", "rolled back")
 	allRun(old)
 	o.on(worker, "netctl ps --filter name=single | grep 'Up ' && netctl volume inspect single | grep _data")
@@ -69,8 +75,10 @@ func TestLabUpgradeAndRollBack(t *testing.T) {
 	o.succeeds(upgrade+from(current), "--finish")
 	o.succeeds("upgrade --finish", "finished")
 	labtest.Eventually(t, time.Minute, "the new protocol version", func() error {
-		_, err := o.try(newFeature)
-		return err
+		if !o.hasUpgraded() {
+			return errors.New("no snapshot of the previous version exists")
+		}
+		return nil
 	})
 	o.fails("upgrade --rollback", "no upgrade to roll back")
 
