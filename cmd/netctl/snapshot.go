@@ -18,6 +18,7 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/go-units"
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"shoal/cmd/netctl/client"
 	"shoal/control/api/routes"
@@ -50,8 +51,9 @@ the cluster. It does not contain the data in volumes.`,
 			Short:   "List automatic snapshots",
 			Long: `List the automatic snapshots on this node, newest first.
 
-Each manager saves a snapshot every twelve hours, and when an upgrade raises the
-protocol version. Sealed snapshots are encrypted with the swarm's unlock key.`,
+Each manager saves a snapshot every twelve hours, after access was revoked, and
+when an upgrade raises the protocol version. Sealed snapshots are encrypted with
+the swarm's unlock key.`,
 			Example: "  netctl snapshot ls",
 		}))
 	return cmd
@@ -89,13 +91,17 @@ protect it like a private key.`,
 	return cmd
 }
 
-// snapshotKeys are the paths of the files that can decrypt a snapshot.
-type snapshotKeys struct{ identity, unlockKey string }
+// restoreOptions are the options of a restore.
+type restoreOptions struct {
+	// identity and unlockKey are the paths of the files that can decrypt a snapshot.
+	identity, unlockKey string
+	dryRun              bool
+}
 
 func restoreCommand(docker command.Cli) *cobra.Command {
 	query := url.Values{}
 	var advertise, listen, dataPath string
-	var keys snapshotKeys
+	var o restoreOptions
 	cmd := &cobra.Command{
 		Use:   "restore [OPTIONS] FILE|NAME",
 		Short: "Restore the cluster state from a snapshot",
@@ -124,17 +130,22 @@ with this node as its only manager. The options --advertise-addr,
 					query.Set(name, value)
 				}
 			}
-			return restoreSnapshot(cmd.Context(), docker, args[0], query, keys)
+			return restoreSnapshot(cmd.Context(), docker, args[0], query, o)
 		},
 	}
 	f := cmd.Flags()
 	f.StringVar(&advertise, "advertise-addr", "", "Address or interface that other nodes use to reach this node")
 	f.StringVar(&listen, "listen-addr", "", "Address to listen on for cluster management traffic")
 	f.StringVar(&dataPath, "data-path-addr", "", "Address to use for overlay network traffic")
-	f.StringVar(&keys.identity, "identity", "", "File with the age private key, or - for standard input")
-	f.StringVar(&keys.unlockKey, "unlock-key-file", "",
-		"File with the unlock key of a sealed snapshot, or - for standard input")
+	f.BoolVar(&o.dryRun, "dry-run", false, "Show what would be restored, and change nothing")
+	o.addKeyFlags(f)
 	return cmd
+}
+
+func (o *restoreOptions) addKeyFlags(f *pflag.FlagSet) {
+	f.StringVar(&o.identity, "identity", "", "File with the age private key, or - for standard input")
+	f.StringVar(&o.unlockKey, "unlock-key-file", "",
+		"File with the unlock key of a sealed snapshot, or - for standard input")
 }
 
 // saveSnapshot replaces the file atomically, so that a failed backup never damages the previous one.
@@ -164,25 +175,29 @@ func saveSnapshot(ctx context.Context, docker command.Cli, path string, recipien
 	return err
 }
 
-func restoreSnapshot(ctx context.Context, docker command.Cli, path string, query url.Values, keys snapshotKeys) error {
-	request := client.NewRequest(routes.SnapshotRestore, query)
+func restoreSnapshot(ctx context.Context, docker command.Cli, path string, query url.Values, o restoreOptions) error {
+	route := routes.SnapshotRestore
+	if o.dryRun {
+		route = routes.SnapshotCheck
+	}
+	request := client.NewRequest(route, query)
 	f, err := os.Open(path)
 	switch {
 	case err == nil:
 		defer f.Close()
 		request.Body = f
-	case errors.Is(err, fs.ErrNotExist) && path == filepath.Base(path) && keys.identity == "":
+	case errors.Is(err, fs.ErrNotExist) && path == filepath.Base(path) && o.identity == "":
 		request.Query.Set("name", path)
 	default:
 		return err
 	}
-	if keys.identity != "" {
-		if request.Body, err = decryptSnapshot(f, docker.In(), keys.identity); err != nil {
+	if o.identity != "" {
+		if request.Body, err = decryptSnapshot(f, docker.In(), o.identity); err != nil {
 			return err
 		}
 	}
-	if keys.unlockKey != "" {
-		key, err := readUnlockKey(docker.In(), keys.unlockKey)
+	if o.unlockKey != "" {
+		key, err := readUnlockKey(docker.In(), o.unlockKey)
 		if err != nil {
 			return err
 		}
@@ -194,17 +209,32 @@ func restoreSnapshot(ctx context.Context, docker command.Cli, path string, query
 	if err := untimedClient(docker).Call(ctx, request, &merged); err != nil {
 		return err
 	}
+	return printRestore(docker.Out(), docker.Err(), merged, o.dryRun)
+}
+
+func printRestore(out, errOut io.Writer, r client.RestoreResult, dryRun bool) error {
+	var text strings.Builder
 	for _, line := range []struct {
 		what  string
 		names []string
-	}{{"created", merged.Created}, {"reverted", merged.Changed},
-		{"kept (newer than the snapshot)", merged.Newer}} {
+	}{
+		{"created", r.Created}, {"reverted", r.Changed}, {"kept (newer than the snapshot)", r.Newer},
+		{"left out (the snapshot is from another cluster)", r.Omitted},
+		{"volumes that tasks wait for (see netctl volume import)", r.MissingVolumes},
+		{"admitted nodes", r.Nodes}, {"admitted users", r.Users},
+	} {
 		if len(line.names) > 0 {
-			if _, err := fmt.Fprintf(docker.Out(), "%s: %s\n", line.what, strings.Join(line.names, ", ")); err != nil {
-				return err
-			}
+			fmt.Fprintf(&text, "%s: %s\n", line.what, oneLine(strings.Join(line.names, ", ")))
 		}
 	}
-	_, err = fmt.Fprintf(docker.Out(), "snapshot restored; unchanged services: %d\n", merged.Same)
+	if r.NewTokens {
+		text.WriteString("replaced: the join tokens\n")
+	}
+	result := "snapshot restored"
+	if dryRun {
+		result = "dry run, nothing was changed"
+	}
+	printLines(errOut, "warning: ", r.Warnings)
+	_, err := fmt.Fprintf(out, "%s%s; unchanged services: %d\n", &text, result, r.Same)
 	return err
 }

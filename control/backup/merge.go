@@ -1,10 +1,12 @@
 package backup
 
 import (
+	"maps"
 	"reflect"
 	"slices"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/control/store"
 )
 
@@ -17,14 +19,23 @@ type MergeResult struct {
 	Unchanged int `json:"Same"`
 	// NotInBackup lists the services that are not in the backup; the restore does not change them.
 	NotInBackup []string `json:"Newer"`
+	// MissingVolumes lists the volumes for which restored services wait.
+	MissingVolumes []string `json:",omitempty"`
+	// Omitted lists what is left out of the backup of another cluster.
+	Omitted []string `json:",omitempty"`
+	// Warnings name the protections that the restore removes.
+	Warnings []string `json:",omitempty"`
+	// Nodes and Users list whom the restore of a whole cluster admits. That restore also sets NewTokens.
+	Nodes, Users []string `json:",omitempty"`
+	NewTokens    bool     `json:",omitempty"`
 }
 
 // Merge returns the operations that restore the services of the backup and what they need, services last. It does not
 // change nodes, keys and tokens, and tasks of unchanged services keep running. newID returns the ids of services and
-// tasks that are created. The tasks follow their service, and belong into the same transaction.
+// tasks that are created. Tasks and volume bindings follow their service, and belong into the same transaction.
 func Merge(now, saved *store.View, newID func() string) ([]api.Op, MergeResult) {
 	var ops []api.Op
-	var m MergeResult
+	m, bound := MergeResult{Omitted: omitted(now, saved)}, map[string]bool{}
 	ids := map[string]string{} // network id in the backup → id in the current state
 	for _, n := range saved.Networks() {
 		present := sameNetwork(now, n)
@@ -33,6 +44,8 @@ func Merge(now, saved *store.View, newID func() string) ([]api.Op, MergeResult) 
 			if policy := api.PolicyUpdate(present.Spec.Labels, n.Spec.Labels); !policy.Empty() && !n.Removed {
 				ops = append(ops, api.Update(policy.Apply(present)))
 				m.Changed = append(m.Changed, "network "+n.Spec.Name)
+				m.Warnings = append(m.Warnings, api.LostProtectionWarning("network "+n.Spec.Name,
+					labels.LostPolicies(present.Spec.Labels, n.Spec.Labels))...)
 			}
 			continue
 		}
@@ -65,11 +78,19 @@ func Merge(now, saved *store.View, newID func() string) ([]api.Op, MergeResult) 
 			m.Created = append(m.Created, s.Spec.Name)
 		case changed:
 			m.Changed = append(m.Changed, s.Spec.Name)
+			m.Warnings = append(m.Warnings, api.LostProtectionWarning("service "+s.Spec.Name,
+				api.LostProtections(&now.ServiceByName(s.Spec.Name).Spec, &s.Spec))...)
 		}
 		ops = append(ops, registryAuth(now, saved, s.RegistryAuth)...)
 		ops = append(ops, op)
 		if change == created {
 			ops = append(ops, restoreCompleted(saved, s, op.Object.(*api.Service), newID)...)
+		}
+		for _, b := range missingVolumes(now, saved, s.Spec.Name) {
+			if !bound[b.ID] { // services can share a volume
+				bound[b.ID], ops = true, append(ops, api.Create(b))
+				m.MissingVolumes = append(m.MissingVolumes, b.Volume+" (was on "+b.Hostname+")")
+			}
 		}
 	}
 	for _, s := range now.Services() {
@@ -127,12 +148,17 @@ func mergeService(now *store.View, s *api.Service, networks map[string]string, f
 		next.RolledBackDigests = s.RolledBackDigests
 		return api.Create(next), created
 	}
-	if reflect.DeepEqual(old.Spec, spec) {
+	sameSpec := reflect.DeepEqual(old.Spec, spec)
+	if sameSpec && (len(digests) == 0 || maps.Equal(digests, old.ImageDigests)) {
 		return api.Op{}, unchanged
 	}
 	next := old.Copy()
 	next.SetSpec(spec)
 	next.RegistryAuth, next.ImageDigests = s.RegistryAuth, digests
+	next.SkipImageOf(old)
+	if sameSpec && old.IsJob() { // a job has no rolling update
+		next.UpdateStatus = old.UpdateStatus
+	}
 	return api.Update(next), changed
 }
 

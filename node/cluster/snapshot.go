@@ -3,18 +3,13 @@ package cluster
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
-
-	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/access"
 	"shoal/control/api"
 	"shoal/control/api/validate"
 	"shoal/control/backup"
-	"shoal/control/ca"
 	"shoal/control/fsm"
-	"shoal/control/manager"
 	"shoal/control/store"
 )
 
@@ -42,18 +37,25 @@ func (n *Node) Snapshot(ctx context.Context) (*store.View, error) {
 	return shown.View(), nil
 }
 
+// RestoreOptions are the options of Restore.
+type RestoreOptions struct {
+	AddrOptions
+	// DryRun validates the restore and returns its result, but changes nothing.
+	DryRun bool
+}
+
 // Restore restores a saved state. On a manager it restores the objects that users had created. On a node outside any
 // cluster it restores the whole cluster, with this node as its only manager at the given addresses.
-func (n *Node) Restore(ctx context.Context, saved *store.View, addrs AddrOptions) (none backup.MergeResult, _ error) {
+func (n *Node) Restore(ctx context.Context, saved *store.View, o RestoreOptions) (none backup.MergeResult, _ error) {
 	m := n.current()
 	switch {
 	case m == nil:
-		return backup.MergeResult{Unchanged: len(saved.Services())}, n.initFrom(ctx, saved, addrs)
+		return n.initFrom(ctx, saved, o)
 	case m.manager() == nil:
 		return none, api.Errorf(api.Unavailable, "this node is a worker: restore the snapshot on a manager")
 	}
 	for _, option := range [][2]string{
-		{listenFlag, addrs.Listen}, {advertiseFlag, addrs.Advertise}, {dataPathFlag, addrs.DataPath},
+		{listenFlag, o.Listen}, {advertiseFlag, o.Advertise}, {dataPathFlag, o.DataPath},
 	} {
 		if option[1] != "" {
 			return none, api.Errorf(api.Invalid,
@@ -72,8 +74,8 @@ func (n *Node) Restore(ctx context.Context, saved *store.View, addrs AddrOptions
 		return none, err
 	}
 	transactions, err := batches(ops)
-	if err != nil {
-		return none, err
+	if err != nil || o.DryRun {
+		return merged, err
 	}
 	for _, t := range transactions {
 		if err := access.Audit(ctx, t, m.manager().Restore(ctx, t)); err != nil {
@@ -113,7 +115,7 @@ func batches(ops []api.Op) (all [][]api.Op, err error) {
 		}
 		bytes += len(raw)
 		full := i-first >= restoreBatch || bytes > restoreBytes
-		if op.Object.ObjectKind() == api.KindTask {
+		if kind := op.Object.ObjectKind(); kind == api.KindTask || kind == api.KindVolumeBinding {
 			full = bytes > restoreTaskBytes
 		}
 		if i > first && full {
@@ -125,52 +127,4 @@ func batches(ops []api.Op) (all [][]api.Op, err error) {
 		all = append(all, ops[first:])
 	}
 	return all, nil
-}
-
-// initFrom makes this node the only manager of the saved cluster.
-func (n *Node) initFrom(ctx context.Context, saved *store.View, addrs AddrOptions) error {
-	if err := n.begin(); err != nil {
-		return err
-	}
-	m, err := n.foundFrom(ctx, saved, addrs)
-	if err != nil {
-		err = errors.Join(err, n.forget())
-	}
-	n.end(m)
-	return err
-}
-
-func (n *Node) foundFrom(ctx context.Context, saved *store.View, addrs AddrOptions) (*member, error) {
-	state, err := chooseAddrs(addrs)
-	if err != nil {
-		return nil, err
-	}
-	state.NodeID, state.Role, state.Managers = api.NewID(), swarm.NodeRoleManager, []string{state.AdvertiseAddr}
-	c := saved.Cluster()
-	if len(c.CAKey) == 0 {
-		return nil, api.Errorf(
-			api.Invalid,
-			"the snapshot's swarm uses an external CA, so this node cannot issue its own certificate: create a new "+
-				"swarm with `docker swarm init`, then restore the snapshot",
-		)
-	}
-	root, err := ca.ParseRoot(c.CACert, c.CAKey)
-	if err != nil {
-		return nil, err
-	}
-	creds, err := managerCredentials(root, state.NodeID, c.ID, c.Spec.CAConfig.NodeCertExpiry)
-	if err == nil {
-		creds, err = creds.WithRoots(c.TrustedCAs())
-	}
-	if err != nil {
-		return nil, err
-	}
-	if err := n.autolock.SetKey(c.UnlockKey); err != nil {
-		return nil, err
-	}
-	return n.startFirst(ctx, state, creds, func(m *manager.Manager) error {
-		return m.BootstrapFrom(ctx, saved, func(v *store.View) ([]api.Op, error) {
-			return backup.TakeOver(v, state.NodeID, n.firstReport(state, creds))
-		})
-	})
 }

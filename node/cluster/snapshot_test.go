@@ -33,7 +33,7 @@ func TestRestoreIsAudited(t *testing.T) {
 			audited = append(audited, op.Object.ObjectName())
 		}
 	}
-	_, err := m.node.Restore(access.WithCaller(t.Context(), caller), saved, AddrOptions{})
+	_, err := m.node.Restore(access.WithCaller(t.Context(), caller), saved, RestoreOptions{})
 	if err != nil || !slices.Equal(audited, []string{"key"}) {
 		t.Errorf("the audit log has the objects %v: %v", audited, err)
 	}

@@ -30,7 +30,8 @@ func (d *Daemon) routes(engine *engineapi.API, swarm *dockerapi.API) *wire.Route
 	rt.Handle(routes.TunnelsRotate, d.rotate)
 	rt.Handle(routes.SnapshotList, d.listSnapshots)
 	rt.Handle(routes.SnapshotSave, d.saveSnapshot)
-	rt.Handle(routes.SnapshotRestore, d.restoreSnapshot)
+	rt.Handle(routes.SnapshotRestore, d.restoreSnapshot(false))
+	rt.Handle(routes.SnapshotCheck, d.restoreSnapshot(true))
 	mountProfiles(rt)
 	return rt
 }
@@ -52,18 +53,23 @@ func (d *Daemon) saveSnapshot(w http.ResponseWriter, r *http.Request, _ map[stri
 	return backup.Write(w, view)
 }
 
-func (d *Daemon) restoreSnapshot(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
-	q := r.URL.Query()
-	saved, err := d.cluster.ReadSnapshot(q.Get("name"), r.Body, r.Header.Get(snapshots.UnlockKeyHeader))
-	if err != nil {
-		return err
+// restoreSnapshot returns the handler of a restore. A dry run has its own route, because an older daemon would ignore a
+// parameter and restore the snapshot.
+func (d *Daemon) restoreSnapshot(dryRun bool) wire.Handler {
+	return func(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+		q := r.URL.Query()
+		saved, err := d.cluster.ReadSnapshot(q.Get("name"), r.Body, r.Header.Get(snapshots.UnlockKeyHeader))
+		if err != nil {
+			return err
+		}
+		o := cluster.RestoreOptions{DryRun: dryRun}
+		o.Listen, o.Advertise, o.DataPath = q.Get("listen"), q.Get("advertise"), q.Get("data-path")
+		result, err := d.cluster.Restore(r.Context(), saved.View(), o)
+		if err != nil {
+			return err
+		}
+		return wire.WriteJSON(w, http.StatusOK, result)
 	}
-	result, err := d.cluster.Restore(r.Context(), saved.View(),
-		cluster.AddrOptions{Listen: q.Get("listen"), Advertise: q.Get("advertise"), DataPath: q.Get("data-path")})
-	if err != nil {
-		return err
-	}
-	return wire.WriteJSON(w, http.StatusOK, result)
 }
 
 // mountViews adds the routes for netctl and Prometheus.

@@ -34,6 +34,10 @@ var Faults = []Fault{
 	{"every manager restarts at once", restartManagers},
 	{"a worker is removed and joins again", removeWorker},
 	{"a worker speaks for another host", slander},
+	{"a removed machine returns", removedReturns},
+	{"a machine returns with an empty disk", emptyDiskReturns},
+	{"a machine returns with an old copy of its disk", oldDiskReturns},
+	{"a clone starts", cloneStarts},
 }
 
 // Roles is the fault that TestRoles has again and again.

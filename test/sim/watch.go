@@ -24,6 +24,8 @@ type watch struct {
 	digests map[uint64]seenDigest // by index
 	ready   map[string]readyTask  // by task id
 	meet    map[[2]string]time.Time
+	// forked is set after a recovery, when managers of different Raft groups may differ at the same index.
+	forked bool
 }
 
 type seenDigest struct {
@@ -42,6 +44,13 @@ type readyTask struct {
 func newWatch(c *Cluster) *watch {
 	return &watch{c: c, digests: map[uint64]seenDigest{}, ready: map[string]readyTask{},
 		meet: map[[2]string]time.Time{}}
+}
+
+// fork ends the comparison of the managers' states.
+func (w *watch) fork() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.forked = true
 }
 
 // digestEvery is how many commits lie between two comparisons of whole states.
@@ -97,6 +106,7 @@ func (w *watch) compare(h *Host, v *store.View) {
 	}
 	w.mu.Lock()
 	other, known := w.digests[v.Index()]
+	known = known && !w.forked
 	if !known {
 		w.digests[v.Index()] = seenDigest{sum, h.name}
 	}

@@ -27,8 +27,11 @@ func (t Typed[T]) Send(ctx context.Context, c Client, query url.Values, body any
 
 // RestoreResult names the objects that restoring a snapshot has created, reverted or kept.
 type RestoreResult struct {
-	Created, Changed, Newer []string
-	Same                    int
+	Created, Changed, Newer           []string
+	Same                              int
+	MissingVolumes, Omitted, Warnings []string
+	Nodes, Users                      []string
+	NewTokens                         bool
 }
 
 // The cluster, its users and its stacks.
