@@ -30,17 +30,23 @@ type savedCluster struct {
 // loadCluster returns a cluster without an ID unless netctl install has saved the context.
 func loadCluster(docker command.Cli, name string) savedCluster {
 	saved := savedCluster{Context: name, Servers: map[string]string{}}
-	meta, err := docker.ContextStore().GetMetadata(name)
-	if err != nil {
-		return saved
-	}
-	context, _ := meta.Metadata.(command.DockerContext)
-	saved.ID, _ = context.AdditionalFields[fieldCluster].(string)
-	servers, _ := context.AdditionalFields[fieldServers].(map[string]any)
+	fields := contextFields(docker, name)
+	saved.ID, _ = fields[fieldCluster].(string)
+	servers, _ := fields[fieldServers].(map[string]any)
 	for id, destination := range servers {
 		saved.Servers[id], _ = destination.(string)
 	}
 	return saved
+}
+
+// contextFields returns the fields that netctl has added to a context, or nil if the context cannot be read.
+func contextFields(docker command.Cli, name string) map[string]any {
+	meta, err := docker.ContextStore().GetMetadata(name)
+	if err != nil {
+		return nil
+	}
+	context, _ := meta.Metadata.(command.DockerContext)
+	return context.AdditionalFields
 }
 
 // findCluster returns the context that netctl install has saved for a cluster, or the zero value.
@@ -88,6 +94,8 @@ func saveCluster(docker command.Cli, saved savedCluster, result provision.Instal
 		return err
 	}
 	context.AdditionalFields[fieldCluster], context.AdditionalFields[fieldServers] = result.ClusterID, saved.Servers
+	delete(context.AdditionalFields, fieldManagedCluster) // the stored managers may have been replaced
+	delete(context.AdditionalFields, fieldManagers)
 	if host != "" {
 		meta.Endpoints[endpoints.DockerEndpoint] = endpoints.EndpointMeta{Host: host}
 	}

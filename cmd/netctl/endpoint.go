@@ -25,8 +25,11 @@ import (
 // nodePaths exist on a machine that runs shoald.
 var nodePaths = []string{"/run/shoal", "/var/lib/shoal"}
 
-// selectDaemon initializes the CLI for the daemon that the flags, the environment or the current context select.
-func selectDaemon(docker *command.DockerCli, root *cobra.Command, top *cli.TopLevelCommand) error {
+// selectDaemon initializes the CLI for the daemon that the flags, the environment or the current context select. With
+// anyManager, another manager can take the place of a context's host.
+func selectDaemon(
+	ctx context.Context, docker *command.DockerCli, root *cobra.Command, top *cli.TopLevelCommand, anyManager bool,
+) error {
 	if err := top.Initialize(); err != nil {
 		return err
 	}
@@ -41,10 +44,18 @@ func selectDaemon(docker *command.DockerCli, root *cobra.Command, top *cli.TopLe
 			return top.Initialize()
 		}
 	}
-	if host := selectedHost(docker); strings.HasPrefix(host, "ssh://") {
-		return connectOverSSH(docker, host)
+	host := selectedHost(docker)
+	if anyManager && docker.CurrentContext() != command.DefaultContextName && verifiesHosts(docker) {
+		return connectToManager(ctx, docker, host)
 	}
-	return nil
+	if !strings.HasPrefix(host, "ssh://") {
+		return nil
+	}
+	c, err := sshClient(docker, host)
+	if err != nil {
+		return err
+	}
+	return command.WithAPIClient(c)(docker)
 }
 
 func isNode() bool {
@@ -68,28 +79,24 @@ func selectedHost(docker command.Cli) string {
 	return endpoint.Host
 }
 
-// connectOverSSH replaces the CLI's client, which requires the docker CLI on the server.
-func connectOverSSH(docker *command.DockerCli, host string) error {
-	dial, err := sshDialer(host)
+// sshClient replaces the CLI's client, which requires the docker CLI on the server.
+func sshClient(docker command.Cli, host string, flags ...string) (*client.Client, error) {
+	dial, err := sshDialer(host, flags...)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	headers, err := customHeaders(docker)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	u, err := url.Parse(host)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	c, err := client.NewClientWithOpts(client.WithHost("http://"+u.Host), // errors show this name
+	return client.NewClientWithOpts(client.WithHost("http://"+u.Host), // errors show this name
 		client.WithHTTPClient(&http.Client{Transport: transportTo(docker, host, dial).Transport}),
 		client.WithHTTPHeaders(headers), client.WithUserAgent(command.UserAgent()), client.WithVersionFromEnv(),
 		client.WithAPIVersionNegotiation())
-	if err != nil {
-		return err
-	}
-	return command.WithAPIClient(c)(docker)
 }
 
 // customHeaders returns the headers that the docker CLI would add to each request, such as a user's token.

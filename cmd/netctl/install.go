@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
@@ -23,7 +22,8 @@ const packagesUsage = "Directory with the packages (default: the output of make 
 
 func installCommand(docker command.Cli) *cobra.Command {
 	var o provision.InstallOptions
-	var name, packages string
+	var name, packages, snapshot string
+	var keys restoreOptions
 	var join bool
 	cmd := &cobra.Command{
 		Use:   "install [OPTIONS] [USER@]HOST[:PORT]...",
@@ -46,6 +46,12 @@ the managers can be behind NAT. The other side must accept 2377/tcp and
   # Add a worker to the current cluster
   netctl install --join admin@node4.example.com
 
+  # Replace a lost node with a rebuilt server
+  netctl install --replace root@192.0.2.1
+
+  # Rebuild a lost cluster from a snapshot
+  netctl install --restore swarm.gz root@192.0.2.1 root@192.0.2.2 root@192.0.2.3
+
   # Create a cluster of a public manager and a worker at home
   netctl install --tunnel root@203.0.113.7 admin@192.168.1.20
 
@@ -53,11 +59,20 @@ the managers can be behind NAT. The other side must accept 2377/tcp and
   netctl install --name staging --advertise-addr 10.0.0.0/16 web1 web2 web3`,
 		Args: cli.RequiresMinArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			join = join || o.Replace && len(args) == 1 // further hosts can include a manager
 			switch {
 			case join && name != "":
-				return errors.New("--join cannot be combined with --name: use netctl --context NAME install --join")
+				return errors.New("--join and --replace cannot be combined with --name: use netctl --context NAME")
 			case cmd.Flags().Changed("managers") && o.Managers < 1:
 				return errors.New("--managers must be at least 1")
+			case snapshot != "" && (join || o.Replace):
+				return errors.New("--restore creates the cluster: remove --join and --replace")
+			case snapshot == "" && keys != restoreOptions{}:
+				return errors.New("--identity and --unlock-key-file require --restore")
+			case snapshot != "":
+				if o.Backup, err = readBackup(docker, input.Trim(snapshot), keys); err != nil {
+					return err
+				}
 			case join:
 				o.Cluster = &provision.Daemon{Docker: docker.Client(), Shoal: daemonClient(docker)}
 			}
@@ -88,6 +103,10 @@ the managers can be behind NAT. The other side must accept 2377/tcp and
 	f := cmd.Flags()
 	f.BoolVar(&join, "join", false, "Add the servers to the cluster that netctl currently connects to")
 	f.BoolVar(&o.Tunnel, "tunnel", false, "Add the workers as tunnel nodes, which work across NAT")
+	f.BoolVar(&o.Replace, "replace", false,
+		"Take over the role and labels of the lost node with the same name or address")
+	f.StringVar(&snapshot, "restore", "", "Restore the cluster in this snapshot file instead of creating a cluster")
+	keys.addKeyFlags(f)
 	f.StringVar(&name, "name", "", `Name of the context to save (default "shoal")`)
 	f.IntVar(&o.Managers, "managers", 0,
 		"Total number of managers (default: 3 if the command lists all nodes and at least three, without --tunnel)")
@@ -110,7 +129,7 @@ func contextHost(ctx context.Context, docker command.Cli, result provision.Insta
 				"install version 24 or later, or use netctl")
 		}
 	}
-	return host + strings.TrimPrefix(defaultHost, "unix://")
+	return managerURL(result.Manager)
 }
 
 func provisionConfig(docker command.Cli, packages string) provision.Config {

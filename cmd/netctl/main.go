@@ -47,7 +47,7 @@ var commandGroups = []struct {
 	commands []string
 }{
 	{"Cluster", []string{"node", "notify", "remote", "snapshot", "status", "swarm", "ui", "user"}},
-	{"Installation", []string{"context", "install", "upgrade"}},
+	{"Installation", []string{"context", "install", "uninstall", "upgrade"}},
 	{"Services and stacks", []string{"config", "forward", "http", "secret", "service", "stack", "tree"}},
 	{"Containers and images", []string{"container", "cp", "exec", "image", "images", "kill", "load", "logs", "ps",
 		"pull", "rm", "run", "stop"}},
@@ -99,7 +99,7 @@ func run(ctx context.Context, args []string, opts ...command.CLIOption) error {
 	if err := passViewFlags(root, args); err != nil {
 		return err
 	}
-	if err := selectDaemon(docker, root, top); err != nil {
+	if err := selectDaemon(ctx, docker, root, top, mayFailOver(root, args)); err != nil {
 		return err
 	}
 	cmd.SetArgs(args) // without the global flags, which are already parsed
@@ -137,6 +137,7 @@ func newCommandTree(docker *command.DockerCli) (*cobra.Command, *cli.TopLevelCom
 	root.AddCommand(statusCommand(docker), snapshotCommand(docker), userCommand(docker), uiCommand(docker),
 		httpCommand(docker), allowCommand(docker), addressCommand(docker), notifyCommand(docker))
 	root.AddCommand(forwardCommand(docker), remoteCommand(docker), installCommand(docker), upgradeCommand(docker))
+	root.AddCommand(uninstallCommand(docker))
 	root.AddCommand(moveCommands(docker)...)
 	root.AddCommand(manual.Command("1"))
 	setUpHelp(root)

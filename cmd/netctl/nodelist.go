@@ -11,7 +11,7 @@ import (
 // extendNode makes "node ls" print the nodes' status messages below its table, such as ports that their firewall
 // blocks. It also adds the command "node drain".
 func extendNode(docker command.Cli, node *cobra.Command) {
-	node.AddCommand(drainCommand(docker))
+	node.AddCommand(drainCommand(docker), rebootCommand(docker))
 	ls := subcommand(node, "ls")
 	ls.Long = `List nodes in the swarm.
 

@@ -46,17 +46,12 @@ reinstalls the previous package on every node.`,
 				return errors.New("--finish cannot be combined with other options")
 			case rollback && snapshot != "":
 				return errors.New("--rollback saves and restores no snapshot: remove --snapshot")
-			case o.Timeout < 10*time.Second:
-				return errors.New("--timeout must be at least 10s")
 			}
-			o.Cluster = provision.Daemon{Docker: docker.Client(), Shoal: daemonClient(docker)}
+			if err := reachNodes(docker, &o); err != nil {
+				return err
+			}
 			if finish {
 				return provision.Finish(cmd.Context(), o.Cluster, docker.Out())
-			}
-			o.Endpoint = selectedHost(docker)
-			o.Saved = func(id string) (map[string]string, error) {
-				saved, err := findCluster(docker, id)
-				return saved.Servers, err
 			}
 			if rollback {
 				return provision.Rollback(cmd.Context(), provisionConfig(docker, packages), o)
@@ -72,7 +67,7 @@ reinstalls the previous package on every node.`,
 	f.BoolVar(&rollback, "rollback", false, "Reinstall the previous package on every node")
 	f.StringVar(&packages, "packages", "", packagesUsage)
 	f.StringVar(&snapshot, "snapshot", "", "File for the snapshot (default: a new file in ~/.docker/shoal)")
-	f.StringArrayVar(&o.Destinations, "ssh", nil, "How to reach a node, as NODE=[USER@]HOST[:PORT] (repeatable)")
+	f.StringArrayVar(&o.Destinations, "ssh", nil, sshUsage)
 	f.DurationVar(&o.Timeout, "timeout", 2*time.Minute, "How long to wait for each node to become healthy")
 	return cmd
 }

@@ -16,9 +16,9 @@ import (
 	"shoal/internal/input"
 )
 
-// destinations returns the SSH destination of each node. For a node that neither the flags nor the context name, it
-// combines the node's address with the user and port of the endpoint. A tunnel node's address is unreachable from
-// outside the cluster, so its endpoint label takes the place of the address.
+// destinations returns the SSH destination of each node, or "" if it is unknown. For a node that neither the flags nor
+// the context name, it combines the node's address with the user and port of the endpoint. A tunnel node's address is
+// unreachable from outside the cluster, so its endpoint label takes the place of the address.
 func destinations(c cluster, saved map[string]string, flags []string, endpoint string) ([]string, error) {
 	user, port := "root@", ""
 	if u, err := url.Parse(endpoint); err == nil && u.Scheme == "ssh" {
@@ -40,26 +40,31 @@ func destinations(c cluster, saved map[string]string, flags []string, endpoint s
 		if !found {
 			return nil, errors.New("invalid --ssh: use NODE=[USER@]HOST[:PORT]")
 		}
-		name = input.Trim(name)
-		i := slices.IndexFunc(c.nodes, func(n swarm.Node) bool {
-			return n.ID == name || strings.EqualFold(nameOf(n), name)
-		})
-		if i < 0 {
-			return nil, fmt.Errorf("invalid --ssh: netctl node ls does not list a node %q", name)
+		i, err := c.find(name)
+		if err != nil {
+			return nil, fmt.Errorf("invalid --ssh: %w", err)
 		}
 		all[i] = destination
 	}
-	var errs []error
-	for i, n := range c.nodes {
-		if all[i] == "" {
-			errs = append(errs, fmt.Errorf("node %s has no known SSH address: add --ssh %[1]s=USER@HOST", nameOf(n)))
-		}
-	}
-	return all, errors.Join(errs...)
+	return all, nil
 }
 
-// connectAll connects to every node, and checks that each destination leads to the right machine.
-func (u *upgrader) connectAll(ctx context.Context) error {
+// find returns the position of the node with an ID or a host name.
+func (c cluster) find(name string) (int, error) {
+	name = input.Trim(name)
+	i := slices.IndexFunc(c.nodes, func(n swarm.Node) bool {
+		return n.ID == name || strings.EqualFold(nameOf(n), name)
+	})
+	if i < 0 {
+		return 0, fmt.Errorf("netctl node ls does not list a node %q", name)
+	}
+	return i, nil
+}
+
+func allNodes(swarm.Node) bool { return true }
+
+// connectAll connects to the selected nodes, and checks that each destination leads to the right machine.
+func (u *upgrader) connectAll(ctx context.Context, selected func(swarm.Node) bool) error {
 	saved, err := u.Saved(u.cluster.ID)
 	if err != nil {
 		return err
@@ -73,20 +78,38 @@ func (u *upgrader) connectAll(ctx context.Context) error {
 	}
 	var errs []error
 	for i, n := range u.cluster.nodes {
-		srv, err := parseDestination(all[i])
-		if err != nil {
-			return err
+		if !selected(n) {
+			continue
 		}
-		u.printf("%s: checking node %s", srv, nameOf(n))
-		if err = u.connect(ctx, srv); err == nil {
-			err = srv.identify(ctx, n)
-		}
-		if err != nil {
-			errs = append(errs,
-				fmt.Errorf("%s: %w\n    To connect differently, add --ssh %s=USER@HOST", srv, err, nameOf(n)))
+		err := u.connectNode(ctx, n, all[i])
+		if err != nil && u.skipsDownWorkers && !isManager(n) && checkReady(n) != nil {
+			u.printf("WARNING: node %s is down and unreachable, and keeps its version: %v", nameOf(n), err)
+			u.skipped = append(u.skipped, n.ID)
+		} else if err != nil {
+			errs = append(errs, err)
 		}
 	}
 	return errors.Join(errs...)
+}
+
+func (u *upgrader) connectNode(ctx context.Context, n swarm.Node, destination string) error {
+	if destination == "" {
+		return fmt.Errorf("node %s has no known SSH address: add --ssh %[1]s=USER@HOST", nameOf(n))
+	}
+	srv, err := parseDestination(destination)
+	if err != nil {
+		return err
+	}
+	u.printf("%s: checking node %s", srv, nameOf(n))
+	if err = u.connect(ctx, srv); err == nil {
+		err = srv.identify(ctx, n)
+	}
+	if err != nil {
+		srv.close()
+		u.servers = u.servers[:len(u.servers)-1]
+		return fmt.Errorf("%s: %w\n    To connect differently, add --ssh %s=USER@HOST", srv, err, nameOf(n))
+	}
+	return nil
 }
 
 // identify reads the server's facts, and fails unless it is the given node. A daemon that is broken or locked does not

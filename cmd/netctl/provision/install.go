@@ -28,12 +28,25 @@ type InstallOptions struct {
 	Managers int
 	// Tunnel makes the new workers tunnel nodes.
 	Tunnel bool
+	// Replace makes each new server take the place of the lost node with the same host name or address.
+	Replace bool
+	// Backup, unless it is nil, is restored in place of a new cluster.
+	Backup *Backup
 	// Cluster is a manager of the cluster to join. If it is nil, a manager among the hosts takes its place.
 	Cluster *Daemon
 	// Accept can reject the cluster before anything changes. The ID is empty for a new cluster.
 	Accept func(clusterID string) error
 	// Saved returns the SSH destination of a node of the accepted cluster, or "" if it is unknown.
 	Saved func(nodeID string) string
+}
+
+// Backup is a snapshot of a cluster.
+type Backup struct {
+	ClusterID string
+	// Nodes have only their IDs, labels, host names and addresses.
+	Nodes []swarm.Node
+	// Restore makes a server outside any cluster the only manager of the saved cluster.
+	Restore func(ctx context.Context, daemon client.Client, advertise string) error
 }
 
 // Installed is the result of an installation.
@@ -112,6 +125,15 @@ func (in *installer) check(ctx context.Context) (err error) {
 	}
 	if c.upgradeID() != "" && len(in.added) > 0 {
 		in.printf("WARNING: an upgrade is not finished, and a rollback will not include the new nodes")
+	}
+	if in.Backup != nil {
+		if c.ID != "" && c.ID != in.Backup.ClusterID {
+			return errors.New("a server is already a manager of another cluster than the snapshot's: run netctl " +
+				"swarm leave --force on its servers, or omit --restore")
+		}
+		if c.ID = in.Backup.ClusterID; in.Managers == 0 && !in.Tunnel && len(in.servers) >= defaultManagers {
+			in.Managers = defaultManagers // the snapshot's nodes must not change the default of a repeated run
+		}
 	}
 	if in.plan, err = planInstall(in.servers, c, in.InstallOptions); err != nil {
 		return err
@@ -230,7 +252,10 @@ func (in *installer) apply(ctx context.Context) (Installed, error) {
 // join makes a server a member if it is none, and returns the cluster once the node is ready.
 func (in *installer) join(ctx context.Context, p placement) (c cluster, err error) {
 	if !p.isMember() {
-		if err := in.initOrJoin(ctx, p); err != nil {
+		if err = in.demoteReplaced(ctx, p.replaces); err == nil {
+			err = in.initOrJoin(ctx, p)
+		}
+		if err != nil {
 			return c, err
 		}
 	}
@@ -243,10 +268,21 @@ func (in *installer) join(ctx context.Context, p placement) (c cluster, err erro
 		}
 		return checkReady(c.node(p.membership.NodeID))
 	})
-	return c, err
+	if err != nil || p.replaces == nil {
+		return c, err
+	}
+	if err := in.takeOver(ctx, p); err != nil {
+		return c, err
+	}
+	return in.Cluster.readCluster(ctx)
 }
 
 func (in *installer) initOrJoin(ctx context.Context, p placement) error {
+	if in.Cluster == nil && in.Backup != nil {
+		in.printf("%s: restoring the cluster at %s", p, p.addr)
+		in.Cluster = &p.Daemon
+		return in.Backup.Restore(ctx, p.Shoal, p.advertise)
+	}
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
 	const listen = "0.0.0.0:" + controlPort

@@ -24,6 +24,8 @@ type placement struct {
 	addr netip.Addr
 	// advertise is the value of --advertise-addr for a new node.
 	advertise string
+	// replaces is the lost node whose place the server takes, or nil.
+	replaces *swarm.Node
 }
 
 // planInstall decides the role and the address of each server. Members keep theirs, so a repeated run arrives at the
@@ -46,9 +48,13 @@ func planInstall(servers []*server, c cluster, o InstallOptions) ([]placement, e
 			if len(o.Advertise) > 0 {
 				selector = input.Trim(o.Advertise[i%len(o.Advertise)])
 			}
-			p.manager = managers > 0
-			managers--
 			p.addr, p.advertise, err = srv.chooseAddress(selector, c)
+			if old := p.predecessor(c, false); o.Replace && old != nil {
+				p.manager = wasManager(*old)
+			} else {
+				p.manager = managers > 0
+				managers--
+			}
 			p.tunnel = o.Tunnel && !p.manager
 			if p.tunnel && len(o.Advertise) != len(servers) { // a value for all hosts applies to the managers
 				p.addr, err = srv.sshAddr, nil
@@ -56,6 +62,9 @@ func planInstall(servers []*server, c cluster, o InstallOptions) ([]placement, e
 		}
 		if err == nil && hasTunnels && !p.tunnel && !p.addr.Is4() {
 			err = errors.New("tunnel nodes require IPv4 addresses on all nodes: select one with --advertise-addr")
+		}
+		if err == nil {
+			p.replaces, err = p.planReplacement(c, o)
 		}
 		if err == nil {
 			err = p.checkConflicts(plan, c)
@@ -126,7 +135,8 @@ func (p placement) checkConflicts(others []placement, c cluster) error {
 		return nil
 	}
 	for _, n := range c.nodes {
-		if n.Description.Hostname == p.hostname && n.Status.State == swarm.NodeStateReady {
+		replaced := p.replaces != nil && p.replaces.ID == n.ID
+		if n.Description.Hostname == p.hostname && n.Status.State == swarm.NodeStateReady && !replaced {
 			return fmt.Errorf("the node at %s has the same host name %s: %s", n.Status.Addr, p.hostname, rename)
 		}
 	}

@@ -132,7 +132,7 @@ func (u *upgrader) checkOthers(ctx context.Context, srv *server) error {
 		return err
 	}
 	for _, n := range u.cluster.nodes {
-		if err := checkReady(n); err != nil {
+		if err := checkReady(n); err != nil && !slices.Contains(u.skipped, n.ID) {
 			return err
 		}
 	}

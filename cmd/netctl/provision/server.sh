@@ -1,4 +1,4 @@
-# The steps that netctl install and netctl upgrade run on a server, as root. netctl pipes this file to
+# The steps that netctl runs on a server, as root. netctl pipes this file to
 # "bash -s -- STEP ARGUMENT...", followed by the step's input. Every step can be repeated after an interruption.
 set -euo pipefail
 export LC_ALL=C PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
@@ -197,6 +197,24 @@ step_install() {
 	fi
 	systemctl is-active --quiet shoald.service || systemctl start shoald.socket shoald.service
 }
+
+# step_uninstall removes the packages, and the link of step_link. It keeps /var/lib/shoal.
+step_uninstall() {
+	local name names=()
+	lock
+	for name in shoal-docker shoal; do [ -z "$(version_of $name)" ] || names+=("$name"); done
+	[ ${#names[@]} = 0 ] || logged "$([ $format = rpm ] && echo dnf || echo apt-get)" remove -y "${names[@]}"
+	[ "$(readlink /usr/bin/docker)" != netctl ] || rm /usr/bin/docker
+}
+
+# A file in /run identifies the current boot. A reboot through logind would require D-Bus.
+step_reboot() {
+	touch /run/netctl-rebooting
+	echo rebooting
+	systemctl start --no-block --job-mode=replace-irreversibly reboot.target
+}
+
+step_booted() { [ ! -e /run/netctl-rebooting ] || fail "the server has not rebooted yet"; }
 
 step_restarts() { systemctl show --value -p NRestarts shoald.service; }
 

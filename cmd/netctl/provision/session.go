@@ -1,9 +1,9 @@
-// Package provision installs, upgrades and rolls back Shoal on servers, through the user's own ssh command. It runs
-// the steps in server.sh as root, and calls each server's API through the same connection, so that join tokens and
+// Package provision installs, upgrades, reboots and uninstalls Shoal's servers, through the user's own ssh command. It
+// runs the steps in server.sh as root, and calls each server's API through the same connection, so that join tokens and
 // unlock keys never appear on a command line.
 //
 // The package keeps no record of its progress. Each run reads the state of the servers and does what is missing. It
-// never changes a firewall, and never removes a node from a cluster.
+// never changes a firewall, and never deletes a volume.
 package provision
 
 import (
@@ -37,6 +37,8 @@ type session struct {
 	servers []*server
 	// sockets is the directory for ssh's control sockets. It is empty on Windows, whose ssh has none.
 	sockets string
+	// connections counts the logins, and names their control sockets.
+	connections int
 	// password is the sudo password that worked last.
 	password string
 	outMu    sync.Mutex

@@ -77,8 +77,9 @@ func (s *session) connect(ctx context.Context, srv *server) error {
 		"-oClearAllForwardings=yes"}
 	if s.sockets != "" { // a shared connection authenticates once, and stays below the rate of "ufw limit"
 		srv.flags = append(srv.flags, "-oControlMaster=auto", "-oControlPersist=600",
-			"-oControlPath="+filepath.Join(s.sockets, strconv.Itoa(len(s.servers))))
+			"-oControlPath="+filepath.Join(s.sockets, strconv.Itoa(s.connections)))
 	}
+	s.connections++
 	s.servers = append(s.servers, srv)
 	out, err := srv.output(ctx, nil, "sh", "-c", `echo "uid=$(id -u) $SSH_CONNECTION"`)
 	if err != nil {

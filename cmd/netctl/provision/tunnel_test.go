@@ -49,9 +49,12 @@ func TestTunnelAddressIsNoSSHDestination(t *testing.T) {
 	c.admit(host(t, 2), false)
 	c.tunnels.Nodes = []string{"id-h1", "id-h2"}
 	c.nodes[0].Spec.Labels = map[string]string{labels.TunnelEndpoint: "vps.example.com:5000"}
-	_, err := destinations(c, nil, nil, "")
-	expectError(t, err, "add --ssh h2=")
-	got, err := destinations(c, nil, []string{"h2=home"}, "")
+	got, err := destinations(c, nil, nil, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	expectError(t, new(upgrader).connectNode(t.Context(), c.nodes[1], got[1]), "add --ssh h2=")
+	got, err = destinations(c, nil, []string{"h2=home"}, "")
 	if want := []string{"root@vps.example.com", "home"}; err != nil || !slices.Equal(got, want) {
 		t.Errorf("got %v and %v, want %v", got, err, want)
 	}

@@ -34,6 +34,9 @@ type upgrader struct {
 	// cluster is the latest known state.
 	cluster   cluster
 	unlockKey string
+	// With skipsDownWorkers, connectAll lists the workers that it cannot reach in skipped, and does not fail.
+	skipsDownWorkers bool
+	skipped          []string
 }
 
 func withUpgrader(ctx context.Context, config Config, o UpgradeOptions, operation func(*upgrader) error) error {
@@ -95,7 +98,7 @@ func (u *upgrader) checkUpgrade(ctx context.Context) error {
 				oldestProtocol)
 		}
 	}
-	if err := u.connectAll(ctx); err != nil {
+	if err := u.connectAll(ctx, allNodes); err != nil {
 		return err
 	}
 	return each(u.servers, func(srv *server) error {
@@ -149,7 +152,8 @@ func Rollback(ctx context.Context, config Config, o UpgradeOptions) error {
 		if u.cluster.upgradeID() == "" {
 			return errors.New("there is no upgrade to roll back: only an unfinished netctl upgrade can be undone")
 		}
-		err := u.connectAll(ctx)
+		u.skipsDownWorkers = true // the new release may be the reason why a machine hangs
+		err := u.connectAll(ctx, allNodes)
 		if err == nil {
 			err = each(u.servers, func(srv *server) error { return u.prepareRollback(ctx, srv) })
 		}

@@ -168,6 +168,14 @@ func (g *Group) PowerOn(ctx context.Context, host string) error {
 	return g.awaitBoot(ctx, host)
 }
 
+// Rebuild boots a server after PowerOff, with an empty disk and the same name and address, and waits for it.
+func (g *Group) Rebuild(ctx context.Context, host string) error {
+	if err := g.power(ctx, "new", host); err != nil {
+		return err
+	}
+	return g.awaitBoot(ctx, host)
+}
+
 func (g *Group) power(ctx context.Context, state, host string) error {
 	if !slices.Contains(g.Hosts, host) {
 		return fmt.Errorf("unknown server %q: use one of %v", host, g.Hosts)

@@ -24,12 +24,18 @@ up() {
 		printf '#!/bin/sh\nexec /usr/bin/%s -F %s "$@"\n' $program "$DIR/ssh_config" >bin/$program
 		chmod +x bin/$program
 	done
-	for n in $(seq "$COUNT"); do
-		mkdir -p "$n"/{root,upper}
-		cp -a "$IMAGE/var" "$n"
-		unshare --mount "${self[@]}" create_disk "$n"
-		power_on "$n"
-	done
+	for n in $(seq "$COUNT"); do power_new "$n"; done
+}
+
+# power_new boots a server with an empty disk and a new host key. The server must be off.
+power_new() {
+	cd "$DIR"
+	rm -rf "$1"
+	[ ! -e known_hosts ] || sed -i "/^$SUBNET.$1 /d" known_hosts
+	mkdir -p "$1"/{root,upper}
+	cp -a "$IMAGE/var" "$1"
+	unshare --mount "${self[@]}" create_disk "$1"
+	power_on "$1"
 }
 
 # /var is not part of the overlay, because containerd cannot put its own overlays on an overlay.
