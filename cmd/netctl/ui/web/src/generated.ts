@@ -197,6 +197,7 @@ export type HTTPRoute = {
   ReadyTasks: number;
   DesiredTasks: number;
   TLS: string;
+  Auth?: string;
   NotAfter?: string;
   SharedFrom?: string;
   Renewing?: boolean;
