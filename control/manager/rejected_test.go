@@ -11,16 +11,21 @@ import (
 )
 
 func TestOnlyARecordedRemovalIsFinal(t *testing.T) {
-	g := newGroup(t, "m1")
-	m := g.all["m1"]
-	g.until("it leads", m.current)
 	for _, version := range []int{api.RemovalVersion - 1, api.RemovalVersion} {
+		g := newGroup(t, "m1")
+		m := g.all["m1"]
+		g.until("it leads", m.current)
 		id := fmt.Sprint("w", version)
 		client := g.worker(id, "m1")
 		g.until("the removal is committed", func() bool {
-			c := m.View().Cluster().Copy()
-			c.ClusterVersion.Managers = version
-			return m.proposeHere(t.Context(), []api.Op{api.Update(c), api.Delete(m.View().Node(id))}) == nil
+			c, upgraded := m.View().Cluster().Copy(), *m.View().Node("m1")
+			c.ClusterVersion.Managers, upgraded.Description = version, api.WithVersion(upgraded.Description, version)
+			ops := []api.Op{api.Update(&upgraded), api.Update(c), api.Delete(m.View().Node(id))}
+			err := m.proposeHere(t.Context(), ops)
+			if err != nil && api.KindOf(err) != api.OutOfSequence {
+				t.Fatal(err)
+			}
+			return err == nil
 		})
 		var rejection *rpc.RejectedError
 		g.until("the manager responds", func() (current bool) {
