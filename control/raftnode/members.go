@@ -160,6 +160,8 @@ type peers struct {
 	silent map[raft.ServerID]bool
 	// changes is closed and replaced when the leader, the list of managers or the reachability of one may have changed.
 	changes chan struct{}
+	// configuredAt is the log index of the last list of managers that was committed.
+	configuredAt uint64
 }
 
 func newPeers() *peers {
@@ -200,9 +202,10 @@ func (p *peers) heard(id raft.ServerID, answered bool) {
 }
 
 // configured is called when a list of managers was committed.
-func (p *peers) configured() {
+func (p *peers) configured(index uint64) {
 	p.Lock()
 	defer p.Unlock()
+	p.configuredAt = index
 	p.notify()
 }
 
@@ -274,9 +277,13 @@ func (n *Node) canAdd(ctx context.Context, id, addr string) error {
 	return nil
 }
 
-// CaughtUp reports whether a member whose log ends at index last can catch up with one more message. It is for the
-// leader.
-func (n *Node) CaughtUp(last uint64) bool { return last+maxLag >= n.raft.CommitIndex() }
+// CaughtUp reports whether a member whose log ends at index last knows the current members, and can catch up with one
+// more message. A member votes only for members that it knows. Only the leader calls it.
+func (n *Node) CaughtUp(last uint64) bool {
+	n.peers.Lock()
+	defer n.peers.Unlock()
+	return last >= n.peers.configuredAt && last+maxLag >= n.raft.CommitIndex()
+}
 
 // LastIndex returns the index of the newest entry in this member's log, 0 for an empty one.
 func (n *Node) LastIndex() uint64 { return n.raft.LastIndex() }
@@ -344,4 +351,4 @@ type machine struct {
 }
 
 // StoreConfiguration implements raft.ConfigurationStore.
-func (m machine) StoreConfiguration(uint64, raft.Configuration) { m.peers.configured() }
+func (m machine) StoreConfiguration(index uint64, _ raft.Configuration) { m.peers.configured(index) }

@@ -481,3 +481,19 @@ func TestLostBeforeCommit(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+// A voter with an older list of members rejects the other candidates, so the group would not survive its leader.
+func TestAMemberMustKnowTheMembersBeforeItVotes(t *testing.T) {
+	g := newGroup(t, Config{}, "m1")
+	g.start("m2")
+	leader := g.leader()
+	before := leader.LastIndex()
+	if err := leader.AddNonvoter(g.ctx(), "m2", g.addrs["m2"]); err != nil {
+		t.Fatal(err)
+	}
+	for last, want := range map[uint64]bool{0: false, before: false, leader.LastIndex(): true} {
+		if leader.CaughtUp(last) != want {
+			t.Errorf("a log that ends at %d has caught up: %t, want %t", last, !want, want)
+		}
+	}
+}
