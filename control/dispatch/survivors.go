@@ -89,7 +89,7 @@ func hasStarted(t *api.Task) bool {
 
 // survivorsOn returns the value of Node.Survivors for a node whose machine responds.
 func survivorsOn(view *store.View, n *api.Node) (ids []string) {
-	if view.Cluster().AgreedVersion().Managers < api.SurvivorVersion {
+	if view.Cluster().AgreedVersion().Managers < api.SurvivorVersion || isAddressTaken(view, n) {
 		return nil
 	}
 	seen := map[string]bool{}
@@ -112,6 +112,13 @@ func survivorsOn(view *store.View, n *api.Node) (ids []string) {
 	}
 	slices.Sort(ids)
 	return ids
+}
+
+// isAddressTaken reports whether the responses from a node's address come from another node.
+func isAddressTaken(view *store.View, n *api.Node) bool {
+	return n.Status.Addr != "" && slices.ContainsFunc(view.Nodes(), func(other *api.Node) bool {
+		return other.ID != n.ID && other.Status.Addr == n.Status.Addr && other.Status.State == swarm.NodeStateReady
+	})
 }
 
 // isReplaced reports whether another task of the slot is running, or has run after t. Clients must not return to t

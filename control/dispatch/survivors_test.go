@@ -130,3 +130,17 @@ func TestANodeThatReturnsHasNoSurvivors(t *testing.T) {
 		t.Errorf("the node is %s, and the task survives: %t", state(f, "n1"), survives(f))
 	}
 }
+
+func TestANodeWhoseAddressIsTakenHasNoSurvivors(t *testing.T) {
+	f := withRunningTask(func(_ *api.Cluster, n *api.Node, _ *api.Service, _ *api.Task) { n.Status.Addr = "10.0.0.1" })
+	if missHeartbeats(t, f, Restarting); !survives(f) {
+		t.Fatal("the task does not survive its daemon")
+	}
+	rebuilt := aNode("n3", 3)
+	rebuilt.Status = swarm.NodeStatus{State: swarm.NodeStateReady, Addr: "10.0.0.1"}
+	f.must(api.Create(rebuilt))
+	ops, _ := planSurvivors(f.store.View(), f.cfg.Liveness, nil)
+	if f.must(ops...); survives(f) {
+		t.Error("the task survives, although another node has the address")
+	}
+}

@@ -57,6 +57,7 @@ func OfService(now time.Time, v View, s *api.Service, tasks []*api.Task) Finding
 	c.noStandby()
 	c.notListening()
 	c.unpublished()
+	c.cutOff()
 	c.volumes()
 	c.http()
 	c.imageUpdate()

@@ -64,7 +64,7 @@ func TestVolumes(t *testing.T) {
 			w.storesOn("stay", w.h1)
 			w.h1.Survivors = []string{w.runs(1, 500).ID}
 			w.h1.Status.State, w.h1.DownSince = swarm.NodeStateDown, ago(100)
-		}, "error volume for 1m40s: …is running on a node whose shoald is down…start shoald on that node [h1]"},
+		}, "error volume for 1m40s: …and may no longer be running…start shoald on that node… [h1]"},
 		{"node halted", func(w *world) {
 			w.storesOn("stay", w.h1)
 			w.runs(1, 500)

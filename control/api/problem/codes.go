@@ -198,6 +198,8 @@ var (
 	PortWithoutAddress = define("port-without-address", KindUnreachable, Error, notPublished,
 		"Correct the label, or the address under ports in the stack file. Run ip address on a node to list its "+
 			"interfaces. The name of a floating address starts with @.")
+	PeerUnreachable = define("peer-unreachable", KindUnreachable, Error, "{tasks} cannot reach {peer}",
+		"Start shoald on {node}. Until then, that node does not learn the addresses of new tasks.")
 	AuthUnavailable = define("auth-unavailable", KindUnreachable, Error, "No client can sign in to {service}",
 		"Correct the label "+labels.HTTPAuth+", or the secret or service that it selects.")
 	NoProxy = define("no-proxy", KindUnreachable, Error, "No node serves {service}",
@@ -233,7 +235,7 @@ var (
 	VolumeNodeDown = define("volume-node-down", KindVolume, Error,
 		"{service} is waiting for the node that stores its data", "")
 	VolumeDaemonDown = define("volume-daemon-down", KindVolume, Error,
-		"{service} is running on a node whose shoald is down, and is not restarted if it fails", "")
+		"{service} is on a node whose shoald is down, and may no longer be running", "")
 	VolumeUnavailable = define("volume-unavailable", KindVolume, Error,
 		"{tasks} {is|are} waiting for {its volume|their volumes}", "")
 	VolumeMoving = define("volume-moving", KindVolume, Notice,

@@ -126,8 +126,9 @@ func unavailable(v View, volume, nodeID string) string {
 	case n.HasSharedVolume(volume) && !orchestrate.Available(n):
 		return sharedHint(v, volume, sharingNodes(v, volume))
 	case len(n.Survivors) > 0:
-		return fmt.Sprintf("volume %s is on node %s, whose machine is up and keeps running its tasks: start shoald "+
-			"on that node", volume, host)
+		return fmt.Sprintf("volume %s is on node %s, whose address responds, so its tasks may still be running: "+
+			"start shoald on that node, or run `netctl node rm --force %[2]s` if the machine was replaced",
+			volume, host)
 	case n.MayRunTasks():
 		return fmt.Sprintf("volume %s is on node %s, which is down, but may still be running its tasks: start the "+
 			"node or its shoald, or run `netctl node rm --force %[2]s` if the node is lost or has left", volume, host)
