@@ -243,7 +243,7 @@ func (t *leadership) declareDead(ctx context.Context, view *store.View) error {
 		dead.Status.State = swarm.NodeStateDown
 		dead.Status.Message = messageNoHeartbeat
 		dead.DownSince = now
-		if t.cfg.Liveness(node.ID).machineResponds() {
+		if t.cfg.Liveness(node.ID).tasksMayRun() {
 			dead.Survivors = survivorsOn(view, node)
 		}
 		ops = append(ops, api.NodeStatus(api.PartState, &dead))
@@ -272,6 +272,8 @@ const (
 	// Restarting means that the node's machine has just answered, but not its shoald, which restarts or lacks processor
 	// time. The tasks may run.
 	Restarting
+	// Rebooted means that the node's address responds, but not its overlay networks, so its tasks have ended.
+	Rebooted
 	// Reachable means that the node has just answered another node.
 	Reachable
 	// Left means that the node has announced that it leaves the swarm.
@@ -306,7 +308,7 @@ func extraHeartbeats(said Liveness, many bool) int {
 	switch {
 	case said == Reachable:
 		return graceReachable
-	case said == Restarting:
+	case said == Restarting, said == Rebooted: // one lost packet must not shorten the time for a restart
 		return graceRestarting
 	case many:
 		return graceMostSilent

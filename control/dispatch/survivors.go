@@ -13,7 +13,7 @@ import (
 )
 
 // A node is down when its daemon stops, but its tasks keep running. The leader lists those tasks in Node.Survivors for
-// as long as the node's machine responds and nothing replaces them. Other nodes keep sending traffic to them.
+// as long as its overlay networks respond and nothing replaces the tasks. Other nodes keep sending traffic to them.
 
 const (
 	// survivorInterval is the time between two checks of the nodes that are down. It does not follow the heartbeat
@@ -64,7 +64,7 @@ func planSurvivors(view *store.View, liveness func(nodeID string) Liveness, befo
 		}
 		var survivors []string
 		if n.Status.Message == messageNoHeartbeat && slices.ContainsFunc(view.TasksByNode(n.ID), hasStarted) {
-			if silent[n.ID] = before[n.ID] + 1; liveness(n.ID).machineResponds() {
+			if silent[n.ID] = before[n.ID] + 1; liveness(n.ID).tasksMayRun() {
 				silent[n.ID] = 0
 			}
 			if silent[n.ID] == 0 || len(n.Survivors) > 0 && silent[n.ID] < silentChecksMax {
@@ -80,7 +80,7 @@ func planSurvivors(view *store.View, liveness func(nodeID string) Liveness, befo
 	return ops, silent
 }
 
-func (l Liveness) machineResponds() bool { return l == Restarting || l == Reachable }
+func (l Liveness) tasksMayRun() bool { return l == Restarting || l == Reachable }
 
 // hasStarted reports whether a task may be running. A starting task can be ready before its node has reported that.
 func hasStarted(t *api.Task) bool {

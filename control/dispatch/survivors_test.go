@@ -57,6 +57,7 @@ func TestSurvivorsOfANodeThatGoesDown(t *testing.T) {
 		{"the daemon is stopped", Restarting, func(objects) {}, true},
 		{"only the leader is unreachable", Reachable, func(objects) {}, true},
 		{"the machine has failed", Unreachable, func(objects) {}, false},
+		{"the machine has rebooted", Rebooted, func(objects) {}, false},
 		{"the machine is silent", Suspected, func(objects) {}, false},
 		{"an older manager", Restarting, func(o objects) { o.ClusterVersion.Managers-- }, false},
 		{"no replacement runs", Restarting, func(o objects) { o.task.DesiredState = swarm.TaskStateShutdown }, true},
@@ -101,6 +102,7 @@ func TestSurvivorsFollowTheMachineAndTheReplacement(t *testing.T) {
 	check("a new leader has no response yet", Unknown, silentChecksMax-1, true)
 	check("the machine responds", Restarting, 1, true)
 	check("the machine has failed", Unreachable, silentChecksMax, false)
+	check("the machine has rebooted without shoald", Rebooted, 1, false)
 	check("the machine responds again", Restarting, 1, true)
 
 	replacement := aTask("new", "s", "n2")

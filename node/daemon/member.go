@@ -120,6 +120,14 @@ func (n *member) targets() selftest.Targets {
 	return t
 }
 
+// lacksOverlay implements gossip.Config.LacksOverlay.
+func (n *member) lacksOverlay(ctx context.Context, nodeID string) bool {
+	_, _, nodes := n.AssignedObjects()
+	self := n.Syncer().Self()
+	addr, ok := plan.ProbeTarget(self, nodes, nodeID)
+	return ok && selftest.IsMissing(ctx, self.ProbeNamespace(), addr)
+}
+
 // setEpochs creates and drops keys of this node to match the valid epochs. After an error, such as a full disk,
 // encrypted networks are not carried until a retry succeeds.
 func (n *member) setEpochs(e api.KeyEpochs) {
@@ -277,6 +285,8 @@ func (n *member) startGossip() error {
 		ServerTLS: connlimit.TLS(ca.MutualServerConfig(creds)), ClientTLS: ca.MutualClientConfig(creds),
 		Sockets:  gossipSockets{state.Sockets(n.d.host.Underlay)},
 		Handlers: map[string]func(*tls.Conn){peer.Protocol: n.peerServer.ServeConn},
+
+		LacksOverlay: n.lacksOverlay,
 	})
 	return cluster.PortError(err, at.Port(),
 		"create the swarm on a node whose shoald uses another --gossip-port")

@@ -68,6 +68,8 @@ func (p *Membership) Liveness(nodeID string) dispatch.Liveness {
 		return dispatch.Left
 	case time.Since(last.Pinged) < answerValidity:
 		return dispatch.Reachable
+	case time.Since(last.Machine) < machineValidity && last.Empty:
+		return dispatch.Rebooted
 	case time.Since(last.Machine) < machineValidity:
 		return dispatch.Restarting
 	case state == gossip.Alive:

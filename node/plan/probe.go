@@ -69,3 +69,23 @@ func ProbeTargets(self Self, nodes []*api.Node, silent func(nodeID string) bool)
 	}
 	return t
 }
+
+// ProbeTarget returns the address of a node on the probe network. ok is false unless the node's kernel has an entry for
+// this node, which requires that this node joined before the other node went down.
+func ProbeTarget(self Self, nodes []*api.Node, nodeID string) (addr netip.Addr, ok bool) {
+	var own, peer *api.Node
+	for _, n := range nodes {
+		switch n.ID {
+		case self.ID:
+			own = n
+		case nodeID:
+			peer = n
+		}
+	}
+	if !self.Probes || own == nil || peer == nil || peer.Number == 0 || !peer.DataPathAddr.IsValid() ||
+		self.tunnelsTo(peer) && self.TunnelMTU == 0 ||
+		peer.Status.State == swarm.NodeStateDown && own.CreatedAt.After(peer.DownSince) {
+		return addr, false
+	}
+	return probeAddr(peer.Number).Addr(), true
+}

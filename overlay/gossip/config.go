@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -60,6 +61,8 @@ type Config struct {
 	// nodes with a certificate of this cluster and must not block. They must check admission themselves, so that they
 	// can send the reason of a refusal.
 	Handlers map[string]func(*tls.Conn)
+	// LacksOverlay reports whether a node's kernel does not respond on the overlay before ctx ends. It may be nil.
+	LacksOverlay func(ctx context.Context, nodeID string) bool
 	// Logger may be nil.
 	Logger *slog.Logger
 	// Sockets defaults to SystemSockets.

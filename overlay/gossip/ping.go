@@ -17,6 +17,8 @@ type Answers struct {
 	// Machine is when its machine accepted or refused a connection although nobody answered a ping: shoald restarts, or
 	// lacks processor time. The node's tasks may run.
 	Machine time.Time
+	// Empty is set if the machine did not respond on the overlay at that time. It has rebooted, or it is another machine.
+	Empty bool
 }
 
 // pingState holds a node's last answers, and whether a ping is under way.
@@ -71,6 +73,7 @@ func (g *Gossip) ping(nodeID string, to netip.AddrPort, a *pingState) {
 		_, err = s.Memberlist().Ping(nodeID, net.UDPAddrFromAddrPort(to))
 	}
 	machine := err != nil && !g.hasLeft(nodeID) && g.hasKernel(to)
+	empty := machine && g.lacksOverlay(nodeID, to)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	a.asking = false
@@ -78,7 +81,7 @@ func (g *Gossip) ping(nodeID string, to netip.AddrPort, a *pingState) {
 	case err == nil:
 		a.last.Pinged = time.Now()
 	case machine:
-		a.last.Machine = time.Now()
+		a.last.Machine, a.last.Empty = time.Now(), empty
 	}
 }
 
@@ -97,4 +100,10 @@ func (g *Gossip) hasKernel(addr netip.AddrPort) bool {
 	defer cancel()
 	err := g.net.knock(ctx, addr.String())
 	return err == nil || errors.Is(err, syscall.ECONNREFUSED)
+}
+
+func (g *Gossip) lacksOverlay(nodeID string, addr netip.AddrPort) bool {
+	ctx, cancel := context.WithTimeout(g.ctx, machineTimeout+g.net.roundTrips.to(addr.String()))
+	defer cancel()
+	return g.cfg.LacksOverlay != nil && g.cfg.LacksOverlay(ctx, nodeID)
 }
