@@ -26,7 +26,7 @@ func failoverAt(now time.Time, s *api.Service, t *api.Task, n *api.Node) time.Ti
 
 // awaitsNode reports whether a task still waits for its node to return. If so, it wakes the plan when the wait ends.
 func (p *Plan) awaitsNode(now time.Time, v View, s *api.Service, t *api.Task) bool {
-	if AwaitsVolumeNode(v, s, t) {
+	if AwaitsVolumeNode(v, s, t) || keptFor(v, s, t) != nil {
 		return true
 	}
 	due := failoverAt(now, s, t, v.Node(t.NodeID))
@@ -40,6 +40,10 @@ func (p *Plan) awaitsNode(now time.Time, v View, s *api.Service, t *api.Task) bo
 // FailoverNote tells users that a task waits for its node, and until when. It returns "" if the task does not wait.
 func FailoverNote(now time.Time, v View, s *api.Service, t *api.Task) string {
 	n := v.Node(t.NodeID)
+	if peer := keptFor(v, s, t); peer != nil {
+		return fmt.Sprintf("kept on node %s, whose shoald is down, because a replacement could not reach %s: "+
+			"start shoald there, or drain the node", n.Description.Hostname, PeerName(peer))
+	}
 	due := failoverAt(now, s, t, n)
 	if !t.ShouldRun() || !t.Alive() || !now.Before(due) {
 		return ""

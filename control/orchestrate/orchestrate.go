@@ -25,6 +25,7 @@ type View interface {
 	Nodes() []*api.Node
 	Service(id string) *api.Service
 	Names
+	TasksByNode(id string) []*api.Task
 	TasksByService(id string) []*api.Task
 	Bindings(volume string) []*api.VolumeBinding
 	HasVolumeClaims(service string) bool

@@ -1,17 +1,18 @@
 package overview
 
 import (
-	"slices"
-
-	"github.com/moby/moby/api/types/swarm"
+	"cmp"
 
 	"shoal/control/api"
 	"shoal/control/api/problem"
 	"shoal/control/orchestrate"
 )
 
-// cutOff reports tasks that share a network with a bound task whose daemon was already down when they started. That
-// task is not replaced, and its node cannot send responses to them.
+// silentHeartbeats is the least number of heartbeats that a node with survivors has missed when it is marked down.
+const silentHeartbeats = 9
+
+// cutOff reports tasks that share a network with a survivor whose daemon was already down when they started. That
+// survivor is not replaced, and its node cannot send responses to them.
 func (c *serviceCheck) cutOff() {
 	if len(c.s.Spec.TaskTemplate.Networks) == 0 {
 		return
@@ -21,39 +22,31 @@ func (c *serviceCheck) cutOff() {
 			continue
 		}
 		c.ReadsNodes = true
-		for _, id := range n.Survivors {
-			peer := c.view.Task(id)
-			if count := c.countCutOff(n, peer); count > 0 {
-				args := c.some(count)
-				args["peer"] = peer.ServiceName
-				c.add("/peer", Problem{Code: problem.PeerUnreachable, Since: n.DownSince, NodeID: n.ID,
-					Reason: "node " + n.Description.Hostname + " was already down when the tasks started"}, args)
-				return
-			}
+		if peer, count := c.countCutOff(n); count > 0 {
+			args := c.some(count)
+			args["peer"] = orchestrate.PeerName(peer)
+			c.add("/peer", Problem{Code: problem.PeerUnreachable, Since: n.DownSince, NodeID: n.ID,
+				Reason: "node " + n.Description.Hostname + " was already down when the tasks started"}, args)
+			return
 		}
 	}
 }
 
-// countCutOff counts the service's tasks that cannot reach a survivor of the node. peer may be nil.
-func (c *serviceCheck) countCutOff(n *api.Node, peer *api.Task) (count int) {
-	if peer == nil {
-		return 0
+// countCutOff counts the service's tasks that cannot reach a survivor of the node, and returns such a survivor.
+func (c *serviceCheck) countCutOff(n *api.Node) (peer *api.Task, count int) {
+	period := api.DefaultHeartbeat
+	if cluster := c.view.Cluster(); cluster != nil {
+		period = cmp.Or(cluster.Spec.Dispatcher.HeartbeatPeriod, period)
 	}
-	if s := c.view.Service(peer.ServiceID); s == nil || !orchestrate.AwaitsVolumeNode(c.view, s, peer) {
-		return 0
-	}
+	silentSince := n.DownSince.Add(-silentHeartbeats * period)
 	for _, t := range c.tasks {
-		if runs(t) && t.StartedAt.After(n.DownSince) && sharesNetwork(t, peer) {
-			count++
+		// A client that exits without its peer is seldom running, but its next task already has an address.
+		if !t.ShouldRun() || !t.Alive() || t.NodeID == n.ID || !cmp.Or(t.StartedAt, t.CreatedAt).After(silentSince) {
+			continue
+		}
+		if found := orchestrate.StrandedPeer(c.view, n, t); found != nil && t.NodeID != "" {
+			peer, count = found, count+1
 		}
 	}
-	return count
-}
-
-// sharesNetwork reports whether two tasks can address each other on an overlay network.
-func sharesNetwork(a, b *api.Task) bool {
-	return slices.ContainsFunc(a.NetworksAttachments, func(own swarm.NetworkAttachment) bool {
-		return !own.Network.Spec.Ingress && len(own.Addresses) > 0 && slices.ContainsFunc(b.NetworksAttachments,
-			func(other swarm.NetworkAttachment) bool { return other.Network.ID == own.Network.ID })
-	})
+	return peer, count
 }

@@ -25,6 +25,8 @@ func TestClientsOfABoundTaskWhoseDaemonIsDown(t *testing.T) {
 	}{
 		{"a later client", "back", "stay", 50, true,
 			"error unreachable for 1m40s: 1 task of web cannot reach db: node h2 was already down…"},
+		{"a client that started before the node was marked down", "back", "stay", 105, true,
+			"error unreachable for 1m40s: 1 task of web cannot reach db: node h2 was already down…"},
 		{"an earlier client", "back", "stay", 200, true, ""},
 		{"another network", "front", "stay", 50, true, ""},
 		{"only the ingress network", "ingress", "stay", 50, true, ""},

@@ -92,6 +92,11 @@ func (*State) Bindings(string) []*api.VolumeBinding { return nil }
 // HasVolumeClaims is for orchestrate.View.
 func (*State) HasVolumeClaims(string) bool { return false }
 
+// TasksByNode implements orchestrate.View.
+func (s *State) TasksByNode(id string) []*api.Task {
+	return slices.DeleteFunc(sorted(s.TaskMap), func(t *api.Task) bool { return t.NodeID != id })
+}
+
 // TasksByService is for orchestrate.View.
 func (s *State) TasksByService(id string) []*api.Task {
 	if slices.ContainsFunc(s.Others, func(o *api.Service) bool { return o.ID == id }) {
