@@ -59,6 +59,9 @@ func (k *Keeper) saveRevocation(now time.Time, view *store.View) error {
 	if k.saved != nil && !k.saved.exceeds(grantsOf(view)) {
 		return nil
 	}
+	if c := view.Cluster(); c.UpgradePending() && c.AgreedVersion().Managers < api.RemovalVersion {
+		return k.save(list, now, scheduled, view) // the previous release neither lists nor deletes other files
+	}
 	return k.save(list, now, revocation, view)
 }
 

@@ -47,3 +47,15 @@ func TestNewestSnapshotHasNoRevokedAccess(t *testing.T) {
 		newest = list[0].Name
 	}
 }
+
+func TestThePreviousReleaseKnowsTheSnapshotsOfAPendingUpgrade(t *testing.T) {
+	f := newFixture(t, t.TempDir(), "a")
+	f.sync(0)
+	f.update(func(c *api.Cluster) {
+		c.ClusterVersion.Managers, c.Spec.Labels = api.RemovalVersion-1, map[string]string{api.LabelUpgrade: "now"}
+		c.JoinTokens.Manager = "new"
+	})
+	if list := f.sync(0); len(list) < 2 || list[0].Reason != scheduled {
+		t.Errorf("got %v", list)
+	}
+}
