@@ -13,6 +13,7 @@ import (
 
 	"shoal/cmd/netctl/stackfile"
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/internal/input"
 )
 
@@ -44,11 +45,16 @@ stack file, because netctl stack deploy applies the labels in the file.`,
 		ctx, cancel := context.WithTimeout(cmd.Context(), requestTimeout)
 		defer cancel()
 		name := input.Trim(args[0])
+		// The argument can be an ID, but rules contain the name. The update reports a missing network.
+		n, inspectErr := docker.Client().NetworkInspect(ctx, name, network.InspectOptions{})
 		if err := stackfile.UpdateNetwork(ctx, daemonClient(docker), name, update); err != nil {
 			return err
 		}
-		// The argument can be an ID, but rules contain the name.
-		if n, err := docker.Client().NetworkInspect(ctx, name, network.InspectOptions{}); err == nil {
+		if inspectErr == nil {
+			lost := labels.LostPolicies(n.Labels, update.Labels(n.Labels))
+			for _, warning := range api.LostProtectionWarning("network "+n.Name, lost) {
+				fmt.Fprintln(docker.Err(), "WARNING:", warning)
+			}
 			warnAboutEntries(ctx, docker, "", n.Name)
 		}
 		_, err = fmt.Fprintln(docker.Out(), name)

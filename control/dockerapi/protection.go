@@ -41,13 +41,11 @@ func protectionWarnings(v *store.View, old, next *swarm.ServiceSpec) []string {
 }
 
 // stepProtectionWarnings is protectionWarnings for the object of a deployment step, before and after the step.
-func stepProtectionWarnings(before, after *store.View, step api.StackStep) (warnings []string) {
+func stepProtectionWarnings(before, after *store.View, step api.StackStep) []string {
 	switch step.Kind {
 	case api.KindService:
 		if old, next := before.ServiceByName(step.Name), after.ServiceByName(step.Name); old != nil && next != nil {
-			for _, warning := range protectionWarnings(after, &old.Spec, &next.Spec) {
-				warnings = append(warnings, "service "+step.Name+": "+warning)
-			}
+			return protectionWarnings(after, &old.Spec, &next.Spec)
 		}
 	case api.KindNetwork:
 		if old, next := before.NetworkByName(step.Name), after.NetworkByName(step.Name); old != nil && next != nil {
@@ -55,5 +53,5 @@ func stepProtectionWarnings(before, after *store.View, step api.StackStep) (warn
 			return api.LostProtectionWarning("network "+step.Name, lost)
 		}
 	}
-	return warnings
+	return nil
 }
