@@ -6,7 +6,6 @@ import (
 	"errors"
 	"io"
 	"maps"
-	"net"
 	"net/http"
 	"net/url"
 	"os"
@@ -15,8 +14,6 @@ import (
 
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
-	"github.com/docker/cli/cli/connhelper/commandconn"
-	"github.com/docker/cli/cli/connhelper/ssh"
 	endpoints "github.com/docker/cli/cli/context/docker"
 	"github.com/docker/docker/client"
 	"github.com/spf13/cobra"
@@ -117,19 +114,4 @@ func customHeaders(docker command.Cli) (map[string]string, error) {
 		headers[strings.TrimSpace(name)] = value
 	}
 	return headers, nil
-}
-
-// sshDialer returns a dialer for an ssh:// URL. It prefers the server's docker CLI, because that CLI defines what a
-// URL without a path means.
-func sshDialer(host string, flags ...string) (func(context.Context) (net.Conn, error), error) {
-	spec, err := ssh.ParseURL(host)
-	if err != nil {
-		return nil, err
-	}
-	remote := []string{"sh", "-c", `exec "$(command -v docker || echo netctl)" "$@" system dial-stdio`, "sh"}
-	if strings.Trim(spec.Path, "/") != "" {
-		remote = append(remote, "--host=unix://"+spec.Path)
-	}
-	args, err := spec.Command(slices.Concat(flags, []string{"-oConnectTimeout=30", "-T"}), remote...)
-	return func(ctx context.Context) (net.Conn, error) { return commandconn.New(ctx, "ssh", args...) }, err
 }

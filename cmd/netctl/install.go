@@ -87,17 +87,10 @@ the managers can be behind NAT. The other side must accept 2377/tcp and
 			}
 			o.Saved = func(id string) string { return saved.Servers[id] }
 			result, err := provision.Install(cmd.Context(), provisionConfig(docker, packages), o)
-			if err != nil || saved.Context == "" {
+			if err != nil {
 				return err
 			}
-			host := ""
-			if !join {
-				host = contextHost(cmd.Context(), docker, result)
-			}
-			if err := saveCluster(docker, saved, result, host); err != nil {
-				return fmt.Errorf("the cluster is ready, but saving the context %s failed: %w", saved.Context, err)
-			}
-			return nil
+			return finishInstall(cmd.Context(), docker, saved, result, join)
 		},
 	}
 	f := cmd.Flags()
@@ -114,6 +107,52 @@ the managers can be behind NAT. The other side must accept 2377/tcp and
 		"Interface or subnet for traffic between nodes, or one address for each HOST (default: the address of SSH)")
 	f.StringVar(&packages, "packages", "", packagesUsage)
 	return cmd
+}
+
+// finishInstall saves and tests the context, and then reports the success.
+func finishInstall(
+	ctx context.Context, docker command.Cli, saved savedCluster, result provision.Installed, join bool,
+) error {
+	host := ""
+	if !join {
+		host = contextHost(ctx, docker, result)
+	}
+	if saved.Context != "" {
+		if err := saveCluster(docker, saved, result, host); err != nil {
+			return fmt.Errorf("the cluster is running, but saving the context %s failed: %w", saved.Context, err)
+		}
+	}
+	if host != "" {
+		if err := testContext(ctx, docker, host, result.ClusterID); err != nil {
+			return fmt.Errorf("the cluster is running, but the context %s does not work: %w\n"+
+				"Fix the cause, and run the same command again", saved.Context, err)
+		}
+	}
+	fmt.Fprintf(docker.Out(), "The cluster is ready. Nodes: %d, managers: %d.\n", result.Nodes, result.Managers)
+	return nil
+}
+
+// testContext connects as later commands will.
+func testContext(ctx context.Context, docker command.Cli, host, clusterID string) error {
+	try := func() error {
+		c, err := sshClient(docker, host)
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		ctx, cancel := context.WithTimeout(ctx, 3*requestTimeout)
+		defer cancel()
+		cluster, err := c.SwarmInspect(ctx)
+		if err == nil && cluster.ID != clusterID {
+			return errors.New("it leads to another cluster: install version 24 or later of the docker CLI")
+		}
+		return err
+	}
+	err := try()
+	if err != nil && stopSharing(ctx, host) { // an earlier login lacks the group that the installation has added
+		err = try()
+	}
+	return err
 }
 
 // contextHost returns the URL of the manager. Before version 24, the docker CLI rejects a socket path in the URL.

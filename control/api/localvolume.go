@@ -15,6 +15,9 @@ import (
 // LocalVolumeVersion is the ProtocolVersion since which nodes report their volumes, and managers bind tasks to them.
 const LocalVolumeVersion = 4
 
+// LastingClaimVersion is the ProtocolVersion since which a leader keeps the claims of a service without the policy stay.
+const LastingClaimVersion = 5
+
 // VolumeInventory lists the named volumes of a node.
 type VolumeInventory struct {
 	// Local contains the volumes whose data is stored on the node. Shared contains the others, such as NFS and plugin

@@ -17,6 +17,8 @@ type VolumeCopy struct {
 	Message string `json:",omitempty"`
 	// NeededByService is set if a drain should move the copy.
 	NeededByService bool
+	// UnboundByRollback lists the services that lose their binding to the copy if the pending upgrade is rolled back.
+	UnboundByRollback []string `json:",omitempty"`
 }
 
 // VolumeMoveStatus is a move as users see it.

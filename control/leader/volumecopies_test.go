@@ -161,3 +161,21 @@ func TestOverlappingUpdatesCauseAWarning(t *testing.T) {
 		t.Errorf("warning %q", got)
 	}
 }
+
+func TestBindingsThatARollbackWouldEnd(t *testing.T) {
+	m := newDiskModel(t, 3)
+	m.setDefault("stay")
+	m.mustBeAt(m.deploy(volumeSpec("db", 1, "", "data")), "1:n1")
+	for _, test := range []struct {
+		version               int
+		upgrade, policy, want string
+	}{{4, "pending", "move", "db"}, {4, "pending", "stay", ""}, {4, "", "move", ""}, {5, "pending", "move", ""}} {
+		c := *m.view().Cluster()
+		c.ClusterVersion.Managers = test.version
+		c.Spec.Labels = map[string]string{api.LabelUpgrade: test.upgrade, labels.DefaultVolume: test.policy}
+		m.commit(api.Update(&c))
+		if got := localvolumes.Describe(m.view(), "data", "n1").UnboundByRollback; strings.Join(got, " ") != test.want {
+			t.Errorf("%+v: got %q", test, got)
+		}
+	}
+}

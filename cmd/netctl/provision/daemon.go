@@ -18,7 +18,7 @@ var errCrashing = errors.New("shoald keeps exiting")
 // install installs cached packages and starts the daemon. It then waits until check succeeds, or the daemon crashes.
 func (s *server) install(ctx context.Context, files []string, timeout time.Duration,
 	check func(context.Context) error) error {
-	if _, err := s.run(ctx, append([]string{"install"}, files...)...); err != nil {
+	if err := s.runPackageManager(ctx, append([]string{"install"}, files...)...); err != nil {
 		return fmt.Errorf("the installation failed:\n    %w", err)
 	}
 	s.transport.CloseIdleConnections()

@@ -28,6 +28,8 @@ type facts struct {
 	freeKiB      int64
 	skew         time.Duration
 	missing      []string
+	// noMemoryController is set if the kernel cannot limit memory. untested is set by step_untested.
+	noMemoryController, untested bool
 	// version and dockerVersion are those of the packages shoal and shoal-docker, or empty.
 	version, dockerVersion string
 	// hasState is set if the disk has the state of a cluster member. membership is known only if shoald is running.
@@ -66,6 +68,8 @@ func (s *server) readFacts(ctx context.Context) error {
 func parseFacts(out string, now time.Time) (f facts, err error) {
 	texts := map[string]*string{"hostname": &f.hostname, "kernel": &f.kernel, "format": &f.format, "arch": &f.arch,
 		"version": &f.version, "docker-package": &f.dockerVersion, "firewall": &f.firewall}
+	flags := map[string]*bool{"running": &f.running, "state": &f.hasState, "untested": &f.untested,
+		"no-memory-controller": &f.noMemoryController}
 	for line := range strings.Lines(out) {
 		key, value, _ := strings.Cut(strings.TrimSpace(line), " ")
 		switch key {
@@ -79,10 +83,6 @@ func parseFacts(out string, now time.Time) (f facts, err error) {
 			f.missing = append(f.missing, value)
 		case "port":
 			f.ports = append(f.ports, value)
-		case "running":
-			f.running = true
-		case "state":
-			f.hasState = true
 		case "previous":
 			f.upgradeID, f.previous, _ = strings.Cut(value, " ")
 		case "address":
@@ -93,6 +93,8 @@ func parseFacts(out string, now time.Time) (f facts, err error) {
 		default:
 			if field := texts[key]; field != nil {
 				*field = value
+			} else if flag := flags[key]; flag != nil {
+				*flag = true
 			}
 		}
 		if err != nil {

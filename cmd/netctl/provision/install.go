@@ -5,9 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/url"
 	"slices"
-	"time"
 
 	"github.com/docker/docker/api/types/swarm"
 
@@ -52,6 +50,8 @@ type Backup struct {
 // Installed is the result of an installation.
 type Installed struct {
 	ClusterID string
+	// Nodes and Managers are the size of the cluster.
+	Nodes, Managers int
 	// Servers maps node IDs to SSH destinations.
 	Servers map[string]string
 	// Manager is the SSH destination of the first manager among the hosts.
@@ -67,6 +67,8 @@ type installer struct {
 	plan    []placement
 	// added lists the servers that are not yet members.
 	added []*server
+	// extends is set if the cluster existed before this run.
+	extends bool
 	// joins contains the connection over which each new tunnel node joins.
 	joins map[*server]probe
 }
@@ -115,7 +117,8 @@ func (in *installer) check(ctx context.Context) (err error) {
 		}
 	}
 	var c cluster
-	if in.Cluster != nil {
+	in.extends = in.Cluster != nil
+	if in.extends {
 		if c, err = in.Cluster.readCluster(ctx); err != nil {
 			return err
 		}
@@ -191,6 +194,10 @@ func (in *installer) examine(ctx context.Context, srv *server) error {
 	if isOlder(srv.kernel, "6.1") {
 		in.printf("%s: WARNING: some network features require Linux 6.1, but the kernel is %s", srv, srv.kernel)
 	}
+	if srv.noMemoryController {
+		in.printf("%s: WARNING: the kernel's memory controller is disabled, so memory limits do not work: add "+
+			"cgroup_enable=memory to the kernel's command line, such as /boot/firmware/cmdline.txt, and reboot", srv)
+	}
 	_, err := in.release.filesFor(srv.facts)
 	return err
 }
@@ -234,18 +241,14 @@ func (in *installer) apply(ctx context.Context) (Installed, error) {
 	if c.tunnels, err = in.Cluster.readTunnels(ctx); err != nil {
 		return result, err
 	}
-	in.printf("Testing the overlay network")
-	err = each(in.servers, func(srv *server) error {
-		return poll(ctx, 30*time.Second, func() error { return in.checkDataPath(ctx, srv, c) })
-	})
-	if err != nil {
+	if err := in.testOverlay(ctx, c); err != nil {
 		return result, err
 	}
 	isPublic := func(p placement) bool { return !p.tunnel && !isPrivate(p.addr) }
 	if len(c.nodes)-len(c.tunnels.Nodes) > 1 && slices.ContainsFunc(in.plan, isPublic) {
 		in.printf("WARNING: the nodes use public addresses: create overlay networks with --opt encrypted")
 	}
-	in.printf("The cluster is ready. Nodes: %d, managers: %d.", len(c.nodes), len(c.managerAddrs()))
+	result.Nodes, result.Managers = len(c.nodes), len(c.managerAddrs())
 	return result, nil
 }
 
@@ -298,15 +301,20 @@ func (in *installer) initOrJoin(ctx context.Context, p placement) error {
 	if err != nil {
 		return err
 	}
-	if p.tunnel {
-		return in.joinTunnel(ctx, p, c.JoinTokens.Worker)
+	availability, err := in.markUntested(ctx, p)
+	if err != nil {
+		return err
 	}
-	role, token := swarm.NodeRoleWorker, c.JoinTokens.Worker
+	request := swarm.JoinRequest{ListenAddr: listen, Availability: availability, JoinToken: c.JoinTokens.Worker}
+	if p.tunnel {
+		return in.joinTunnel(ctx, p, request)
+	}
+	role := swarm.NodeRoleWorker
 	if p.manager {
-		role, token = swarm.NodeRoleManager, c.JoinTokens.Manager
+		role, request.JoinToken = swarm.NodeRoleManager, c.JoinTokens.Manager
 	}
 	in.printf("%s: joining as a %s at %s", p, role, p.addr)
-	request := swarm.JoinRequest{ListenAddr: listen, AdvertiseAddr: p.advertise, JoinToken: token}
+	request.AdvertiseAddr = p.advertise
 	for _, addr := range c.managerAddrs() {
 		request.RemoteAddrs = append(request.RemoteAddrs, addr.String())
 	}
@@ -320,7 +328,11 @@ func (in *installer) grantAccess(ctx context.Context, p placement, result *Insta
 	}
 	linked, err := p.run(ctx, "link")
 	if result.Manager == "" {
-		result.Manager, result.DockerIsShoal = p.destination, linked != ""
+		result.Manager, result.DockerIsShoal = p.destination, linked == "shoal"
+	}
+	if linked == "snap" {
+		in.printf("%s: WARNING: the docker CLI connects through the server's Docker snap, which cannot open Shoal's "+
+			"socket: use netctl, or run netctl remote enable for a context with TLS", p)
 	}
 	if err != nil || p.sudo == nil {
 		return err
@@ -329,32 +341,6 @@ func (in *installer) grantAccess(ctx context.Context, p placement, result *Insta
 		in.printf("%s: WARNING: failed to give the user access to the API, so connect as root: %v", p, err)
 	} else if user != "" {
 		in.printf("%s: added %s to the group shoal-admin, which has full access to the cluster", p, user)
-	}
-	return nil
-}
-
-// checkDataPath runs a node's connectivity tests. The request passes through a manager, which tests the gossip port.
-func (in *installer) checkDataPath(ctx context.Context, srv *server, c cluster) error {
-	query := url.Values{"node": {srv.membership.NodeID}, "test": {"1"}}
-	result, err := client.DataPath.Call(ctx, in.Cluster.Shoal, query)
-	tunneled := c.isTunnelNode(srv.membership.NodeID)
-	for _, peer := range result.Peers {
-		i := slices.IndexFunc(c.nodes, func(n swarm.Node) bool {
-			return nameOf(n) == peer.Node && checkReady(n) == nil
-		})
-		if i >= 0 && peer.MTU == 0 {
-			tunneled = tunneled || c.isTunnelNode(c.nodes[i].ID)
-			err = fmt.Errorf("overlay traffic does not reach %s on port %d/udp", peer.Node, dataPathPort(c))
-		}
-	}
-	if err != nil && tunneled {
-		return fmt.Errorf("the test inside the tunnel failed: %w. Allow %s on a public node, and check netctl tunnels",
-			err, tunnelPort)
-	}
-	if err != nil {
-		return fmt.Errorf("%w. Each node must accept the cluster's ports from every other node. %s\n"+
-			"If NAT separates the nodes, run netctl swarm leave on the new node, and add --tunnel", err,
-			placement{}.firewallAdvice([]string{"OTHER_NODE"}, c))
 	}
 	return nil
 }

@@ -153,7 +153,7 @@ func (s *session) stage(ctx context.Context, srv *server, r release) error {
 		}
 	}
 	s.printf("%s: downloading dependencies", srv)
-	if _, err := srv.run(ctx, append([]string{"download"}, files...)...); err != nil {
+	if err := srv.runPackageManager(ctx, append([]string{"download"}, files...)...); err != nil {
 		return fmt.Errorf("the package manager cannot install %s:\n    %w", files[0], err)
 	}
 	return nil

@@ -36,10 +36,12 @@ step_facts() {
 	has ip && has ss || { echo "missing the package iproute2" && return; }
 	unshare --net ip link add probe type vxlan id 1 dstport 4789 2>/dev/null ||
 		echo "missing a kernel that allows network namespaces and VXLAN (modprobe vxlan)"
+	grep -qsw memory /sys/fs/cgroup/cgroup.controllers || [ -d /sys/fs/cgroup/memory ] || echo "no-memory-controller"
 	echo "version $(version_of shoal)"
 	echo "docker-package $(version_of shoal-docker)"
 	! systemctl is-active --quiet shoald.service || echo "running"
 	[ ! -e /var/lib/shoal/membership.json ] || echo "state"
+	[ ! -e $cache/untested ] || echo "untested"
 	[ ! -e $cache/previous ] || echo "previous $(<$cache/previous)"
 	[[ $(ufw status 2>/dev/null) != "Status: active"* ]] || echo "firewall ufw"
 	! systemctl is-active --quiet firewalld.service || echo "firewall firewalld"
@@ -135,6 +137,10 @@ step_remember() {
 	sync $cache
 }
 
+# A file marks a node that joins paused, until its overlay network has passed the test.
+step_untested() { touch $cache/untested && sync $cache; }
+step_tested() { rm -f $cache/untested; }
+
 # step_prune VERSION... deletes the cached packages of all other versions.
 step_prune() {
 	local version others=()
@@ -143,7 +149,7 @@ step_prune() {
 }
 
 # logged runs a package manager, which must not notice if the connection breaks. On a new server, cloud-init or
-# unattended-upgrades often holds apt's locks for minutes.
+# unattended-upgrades often holds apt's locks for minutes. The output says so.
 logged() {
 	local end=$((SECONDS + 600))
 	until "$@" </dev/null >$cache/log 2>&1 9>&-; do
@@ -151,6 +157,7 @@ logged() {
 			tail -n 15 $cache/log >&2
 			return 1
 		fi
+		(trap '' PIPE && echo "waiting") 2>/dev/null || true
 		sleep 2
 	done
 }
@@ -221,8 +228,13 @@ step_restarts() { systemctl show --value -p NRestarts shoald.service; }
 step_journal() { journalctl --identifier shoald --identifier '(shoald)' --lines 5 --output cat --no-pager; }
 
 # step_link lets the docker CLI connect over SSH, which runs "docker system dial-stdio" on the server. A package with
-# the real CLI replaces the link. The step prints a line if docker reaches Shoal without options.
+# the real CLI replaces the link. The step prints "shoal" if docker reaches Shoal without options.
 step_link() {
+	if [ -L /snap/bin/docker ]; then # it comes later in the PATH, so the link would hide it
+		[ "$(readlink /usr/bin/docker)" != netctl ] || rm /usr/bin/docker
+		echo snap
+		return
+	fi
 	has docker || ln -sf netctl /usr/bin/docker
 	if [ "$(command -v docker)" -ef /usr/bin/netctl ] || [ -n "$(version_of shoal-docker)" ]; then
 		echo shoal

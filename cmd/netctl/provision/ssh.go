@@ -18,6 +18,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/docker/cli/cli/connhelper/ssh"
@@ -36,6 +37,10 @@ const maxOutput = 1 << 20
 // passwordAttempts is sudo's own default.
 const passwordAttempts = 3
 
+// sudoBufferBytes is how much of its input sudo-rs 0.2.5 reads together with the password. As many empty lines precede
+// the script.
+const sudoBufferBytes = 8 << 10
+
 // server is a machine that is reached over SSH.
 type server struct {
 	facts
@@ -48,6 +53,8 @@ type server struct {
 	sudo      []string
 	password  string
 	transport *http.Transport
+	// printf reports progress.
+	printf func(format string, args ...any)
 }
 
 func (s *server) String() string { return s.destination }
@@ -80,6 +87,7 @@ func (s *session) connect(ctx context.Context, srv *server) error {
 			"-oControlPath="+filepath.Join(s.sockets, strconv.Itoa(s.connections)))
 	}
 	s.connections++
+	srv.printf = s.printf
 	s.servers = append(s.servers, srv)
 	out, err := srv.output(ctx, nil, "sh", "-c", `echo "uid=$(id -u) $SSH_CONNECTION"`)
 	if err != nil {
@@ -178,13 +186,32 @@ func indent(text string) string { return strings.NewReplacer("\r", "", "\n", "\n
 
 // invocation returns the command for a step of server.sh, and the beginning of its input.
 func (s *server) invocation(step []string) (command []string, stdin string) {
-	// Git may check the script out with CRLF on Windows.
-	return slices.Concat(s.sudo, []string{"bash", "-s", "--"}, step), s.password + strings.ReplaceAll(script, "\r", "")
+	stdin = strings.ReplaceAll(script, "\r", "") // Git may check the script out with CRLF on Windows
+	if s.password != "" {
+		stdin = s.password + strings.Repeat("\n", sudoBufferBytes) + stdin
+	}
+	return slices.Concat(s.sudo, []string{"bash", "-s", "--"}, step), stdin
 }
 
 // run runs a step of server.sh, and returns its output.
 func (s *server) run(ctx context.Context, step ...string) (string, error) {
 	return s.feed(ctx, http.NoBody, step...)
+}
+
+// runPackageManager is run for a step that prints only while it waits for the package manager's lock.
+func (s *server) runPackageManager(ctx context.Context, step ...string) error {
+	command, stdin := s.invocation(step)
+	return s.execute(ctx, strings.NewReader(stdin), onWrite(sync.OnceFunc(func() {
+		s.printf("%s: waiting up to 10 minutes for apt's lock, which another process holds", s)
+	})), command)
+}
+
+// onWrite is called for each write, and discards the data.
+type onWrite func()
+
+func (f onWrite) Write(p []byte) (int, error) {
+	f()
+	return len(p), nil
 }
 
 // feed is run for a step that reads input.

@@ -181,14 +181,14 @@ func (p probe) sendLocally(ctx context.Context, id string) string {
 }
 
 // joinTunnel makes a server a tunnel node, over the connection that selectJoin has found.
-func (in *installer) joinTunnel(ctx context.Context, p placement, token string) error {
+func (in *installer) joinTunnel(ctx context.Context, p placement, request swarm.JoinRequest) error {
 	via, node, manager := in.joins[p.server], p.Shoal, in.Cluster.Shoal
 	if via.from.manager {
 		manager = via.from.Shoal
 	}
 	node.Timeout, manager.Timeout = 0, 0 // both requests wait for a handshake, and ctx has a deadline
 	join := func(ctx context.Context, managers ...string) error {
-		request := swarm.JoinRequest{ListenAddr: "0.0.0.0:" + controlPort, JoinToken: token, RemoteAddrs: managers}
+		request.RemoteAddrs = managers
 		_, err := client.TunnelJoin.Send(ctx, node, nil, request)
 		return err
 	}

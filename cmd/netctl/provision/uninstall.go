@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/docker/docker/api/types/swarm"
 
@@ -36,7 +37,7 @@ func Uninstall(ctx context.Context, config Config, o UninstallOptions) error {
 		}
 		if err == nil {
 			u.printf("%s: removing the package", srv)
-			_, err = srv.run(ctx, "uninstall")
+			err = srv.runPackageManager(ctx, "uninstall")
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w\nFix the cause, and run the same command again", srv, err)
@@ -137,17 +138,22 @@ func (u *upgrader) removeMember(ctx context.Context, srv *server, n swarm.Node, 
 		if err := o.Drain(ctx, u.Cluster, u.cluster.node(n.ID)); err != nil {
 			return err
 		}
-		err := u.Cluster.editNode(ctx, u.Timeout, n.ID, func(spec *swarm.NodeSpec) {
-			spec.Role, spec.Labels[labelUninstall] = swarm.NodeRoleWorker, "true"
-		})
-		if err != nil {
-			return err
-		}
 		u.printf("%s: leaving the cluster", srv)
-		// Without force, a manager leaves only after its demotion is complete.
-		if err := poll(ctx, u.Timeout, func() error { return srv.Docker.SwarmLeave(ctx, false) }); err != nil {
+		if err := u.Cluster.dismiss(ctx, u.Timeout, srv); err != nil {
 			return err
 		}
 	}
 	return u.Cluster.removeNode(ctx, u.Timeout, n.ID)
+}
+
+// dismiss demotes a server's node, and makes it leave the cluster.
+func (d Daemon) dismiss(ctx context.Context, timeout time.Duration, srv *server) error {
+	err := d.editNode(ctx, timeout, srv.membership.NodeID, func(spec *swarm.NodeSpec) {
+		spec.Role, spec.Labels[labelUninstall] = swarm.NodeRoleWorker, "true"
+	})
+	if err != nil {
+		return err
+	}
+	// Without force, a manager leaves only after its demotion is complete.
+	return poll(ctx, timeout, func() error { return srv.Docker.SwarmLeave(ctx, false) })
 }

@@ -7,7 +7,11 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
+
+	"shoal/cmd/netctl/client"
+	"shoal/control/api/labels"
 )
 
 // oldestProtocol is the oldest protocol version to which a rollback is tested.
@@ -153,7 +157,10 @@ func Rollback(ctx context.Context, config Config, o UpgradeOptions) error {
 			return errors.New("there is no upgrade to roll back: only an unfinished netctl upgrade can be undone")
 		}
 		u.skipsDownWorkers = true // the new release may be the reason why a machine hangs
-		err := u.connectAll(ctx, allNodes)
+		err := u.checkBindings(ctx)
+		if err == nil {
+			err = u.connectAll(ctx, allNodes)
+		}
 		if err == nil {
 			err = each(u.servers, func(srv *server) error { return u.prepareRollback(ctx, srv) })
 		}
@@ -169,6 +176,26 @@ func Rollback(ctx context.Context, config Config, o UpgradeOptions) error {
 		u.printf("The upgrade was rolled back.")
 		return nil
 	})
+}
+
+// checkBindings fails if the previous release would let a service leave its data behind.
+func (u *upgrader) checkBindings(ctx context.Context) error {
+	copies, err := client.VolumeCopies.Call(ctx, u.Cluster.Shoal, nil)
+	if err != nil {
+		return fmt.Errorf("cannot list the volumes: %w", err)
+	}
+	var commands []string
+	for _, c := range copies {
+		for _, service := range c.UnboundByRollback {
+			commands = append(commands, "netctl service update --label-add "+labels.Volume+"=stay "+service)
+		}
+	}
+	if len(commands) == 0 {
+		return nil
+	}
+	slices.Sort(commands)
+	return fmt.Errorf("the previous release keeps a service with its volumes only if it has the policy stay. "+
+		"Run this first, which restarts no task:%s", indent("\n"+strings.Join(slices.Compact(commands), "\n")))
 }
 
 func (u *upgrader) prepareRollback(ctx context.Context, srv *server) error {

@@ -111,7 +111,7 @@ func describeCopy(v View, volume, nodeID string, tasks []*api.Task) api.VolumeCo
 	n, b := v.Node(nodeID), bindingOn(v, volume, nodeID)
 	c := api.VolumeCopy{
 		Name: volume, NodeID: nodeID, Hostname: hostname(v, volume, nodeID), Size: -1, Status: "unbound",
-		Services: append([]string{}, userNames(b, tasks)...),
+		Services: append([]string{}, userNames(b, tasks)...), UnboundByRollback: unboundByRollback(v, b),
 	}
 	c.NeededByService = b != nil && !b.Released || slices.ContainsFunc(tasks, func(t *api.Task) bool {
 		s := v.Service(t.ServiceID)
@@ -142,6 +142,21 @@ func describeCopy(v View, volume, nodeID string, tasks []*api.Task) api.VolumeCo
 		c.Message = cmp.Or(c.Message, "old copy of a moved volume")
 	}
 	return c
+}
+
+// unboundByRollback returns the services whose claims a leader of the previous release would delete. b may be nil.
+func unboundByRollback(v View, b *api.VolumeBinding) (names []string) {
+	c := v.Cluster()
+	if b == nil || !c.UpgradePending() || c.AgreedVersion().Managers >= api.LastingClaimVersion {
+		return nil
+	}
+	for _, claim := range b.Claims {
+		if s := v.ServiceByName(claim.Service); s != nil && !s.StaysWithVolumes(c) {
+			names = append(names, claim.Service)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 func lastMove(v View, volume string) *api.VolumeMove {

@@ -4,6 +4,7 @@ package install
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -45,11 +46,15 @@ func TestLabInstall(t *testing.T) {
 	o.succeeds("node ls --format {{.Status}},{{.ManagerStatus}}", `^(Ready,(Leader|Reachable)\n){3}$`)
 	o.succeeds("volume default-policy", "stay")
 
+	failedJoinLeavesNoNode(o, packages)
+	contextToleratesSSHSettings(o)
+
 	// Like NAT, this firewall admits only replies. The firewall of the second server forces a relayed path.
 	o.on(o.Hosts[3], "ufw allow 22/tcp && ufw default reject && ufw --force enable")
 	join := fmt.Sprintf("install --join --tunnel --packages %s root@%s", packages, o.Hosts[3])
 	o.succeeds(join, "joining as a tunnel node")
 	o.succeeds(join, "Nodes: 4, managers: 3")
+	o.succeeds("node ls --format {{.Availability}}", `^(Active\n){4}$`)
 	o.deploy()
 	if out := o.succeeds("node ls", ""); strings.Contains(out, "firewall") {
 		t.Error("a node reports the firewall although the suggested rules were added")
@@ -65,5 +70,48 @@ func TestLabInstall(t *testing.T) {
 	journal := o.on(o.Hosts[0], "journalctl") + o.on(o.Hosts[1], "journalctl")
 	if !strings.Contains(journal, "COMMAND=") || regexp.MustCompile("SWMTKN|"+servers.Password).MatchString(journal) {
 		t.Errorf("the journal lacks sudo's commands, or contains a secret:\n%s", journal)
+	}
+}
+
+// failedJoinLeavesNoNode adds a server that the firewall of the second manager admits only to the control port.
+func failedJoinLeavesNoNode(o operator, packages string) {
+	host := o.Hosts[3]
+	o.on(o.Hosts[1], "ufw allow from "+host+" to any port 2377 proto tcp")
+	o.on(host, "mkdir -p /snap/bin && ln -s /usr/bin/snap /snap/bin/docker")
+	o.on(host, "systemd-run apt-get -o 'DPkg::Pre-Invoke::=sleep 8' -y remove wireguard-go")
+	o.fails(fmt.Sprintf("install --join --managers 4 --packages %s root@%s", packages, host),
+		"(?s)apt's lock.*Docker snap.*leaves the cluster again.*does not reach server2")
+	o.succeeds("node ls --format {{.Availability}},{{.ManagerStatus}}", `^(Active,(Leader|Reachable)\n){3}$`)
+	o.on(host, "! test -e /var/lib/shoal/membership.json -o -L /usr/bin/docker")
+	o.on(host, "dpkg -i /srv/packages/wireguard-go_*.deb")
+	o.on(o.Hosts[1], "ufw delete allow from "+host+" to any port 2377 proto tcp")
+}
+
+// contextToleratesSSHSettings uses a login from before the user joined the group, and a limit on the rate of logins.
+func contextToleratesSSHSettings(o operator) {
+	host, config := o.Hosts[1], filepath.Join(o.Dir, "ssh_config")
+	plain, err := os.ReadFile(config)
+	if err != nil {
+		o.t.Fatal(err)
+	}
+	configure := func(lines string) {
+		if err := os.WriteFile(config, append([]byte(lines), plain...), 0o600); err != nil {
+			o.t.Fatal(err)
+		}
+	}
+	o.on(host, "gpasswd --delete admin shoal-admin")
+	configure("ControlMaster auto\nControlPersist 8\nControlPath " + o.Dir + "/%r@%h\n")
+	o.on("admin@"+host, "true")
+	o.succeeds("install admin@"+host, "The cluster is ready")
+	o.succeeds("node ls", "Leader")
+	configure("")
+
+	logins := func() int { return strings.Count(o.on(host, "journalctl -u ssh"), "Accepted publickey for admin") }
+	before := logins()
+	for range 3 {
+		o.succeeds("volume ls --all-nodes", "NAME")
+	}
+	if count := logins() - before; count != 1 {
+		o.t.Errorf("three commands have logged in %d times", count)
 	}
 }

@@ -1,0 +1,21 @@
+package provision
+
+import (
+	"bufio"
+	"io"
+	"strings"
+	"testing"
+)
+
+// sudo-rs 0.2.5 reads the password through a buffer, whose contents the command never receives.
+func TestScriptFollowsTheBufferOfSudo(t *testing.T) {
+	_, stdin := (&server{password: "secret\n"}).invocation(nil)
+	pipe := strings.NewReader(stdin)
+	password, err := bufio.NewReaderSize(pipe, 8192).ReadString('\n')
+	if err != nil || password != "secret\n" {
+		t.Fatalf("sudo reads %q: %v", password, err)
+	}
+	if rest, err := io.ReadAll(pipe); err != nil || strings.TrimLeft(string(rest), "\n") != script {
+		t.Errorf("the shell reads %.100q: %v", rest, err)
+	}
+}

@@ -1,0 +1,67 @@
+package main
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"net"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/docker/cli/cli/connhelper/commandconn"
+	"github.com/docker/cli/cli/connhelper/ssh"
+)
+
+// sshDialer returns a dialer for an ssh:// URL.
+func sshDialer(host string, flags ...string) (func(context.Context) (net.Conn, error), error) {
+	spec, err := ssh.ParseURL(host)
+	if err != nil {
+		return nil, err
+	}
+	// The server's docker CLI defines what a URL without a path means. As a snap, it cannot open Shoal's socket.
+	program := "command -v docker || echo netctl"
+	if "unix://"+spec.Path == defaultHost {
+		program = "command -v netctl || echo docker"
+	}
+	remote := []string{"sh", "-c", `exec "$(` + program + `)" "$@" system dial-stdio`, "sh"}
+	if strings.Trim(spec.Path, "/") != "" {
+		remote = append(remote, "--host=unix://"+spec.Path)
+	}
+	args, err := spec.Command(slices.Concat(flags, []string{"-oConnectTimeout=30", "-T"}), remote...)
+	sharing := sync.OnceValue(func() []string { return sharingFlags(spec) })
+	return func(ctx context.Context) (net.Conn, error) {
+		return commandconn.New(ctx, "ssh", slices.Concat(sharing(), args)...)
+	}, err
+}
+
+// sharingFlags make ssh share one login, unless the user's configuration already does. "ufw limit" blocks the sixth
+// login in 30 seconds. The connection outlasts a command by 10 seconds, so that a script stays below that rate too.
+func sharingFlags(spec *ssh.Spec) []string {
+	config, err := exec.Command("ssh", append([]string{"-G"}, spec.Args()...)...).Output()
+	if err != nil || regexp.MustCompile(`(?m)^controlpath `).Match(config) {
+		return nil
+	}
+	dir := sshSocketDir()
+	if dir == "" {
+		return nil
+	}
+	// The token %C does not distinguish servers that have the same address behind different jump hosts.
+	sum := sha256.Sum256(config)
+	return []string{"-oControlMaster=auto", "-oControlPersist=10", "-oServerAliveInterval=10",
+		"-oControlPath=" + filepath.Join(dir, fmt.Sprintf("%x", sum[:12]))}
+}
+
+// stopSharing makes the next connection to a host log in again, and reports whether a login was shared. Open sessions
+// keep running.
+func stopSharing(ctx context.Context, host string) bool {
+	spec, err := ssh.ParseURL(host)
+	if err != nil {
+		return false
+	}
+	args := slices.Concat(sharingFlags(spec), []string{"-Ostop"}, spec.Args())
+	return exec.CommandContext(ctx, "ssh", args...).Run() == nil
+}

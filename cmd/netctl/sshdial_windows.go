@@ -1,0 +1,4 @@
+package main
+
+// sshSocketDir returns "", because ssh cannot share connections on Windows.
+func sshSocketDir() string { return "" }
