@@ -51,7 +51,8 @@ func unreplacedTaskStaysReachable(w *world) {
 	w.must(w.scale("pinned-client", 4))
 	w.awaitProblem("peer-unreachable")
 	w.must(w.lab.PowerCut(w.Context(), w.host(3)))
-	w.must(w.lab.ClearKernel(w.Context(), w.host(3))) // this connects the host again
+	w.must(w.lab.ClearKernel(w.Context(), w.host(3)))
+	w.must(w.lab.Plug(w.Context(), w.host(3)))
 	isStranded := func(t swarm.Task) bool { return t.NodeID == tasks[0].NodeID }
 	client := slices.DeleteFunc(clients, isStranded)[0]
 	w.eventually(30*time.Second, "the DNS server and the leader give up the tasks of h3", func() error {

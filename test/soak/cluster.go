@@ -66,6 +66,7 @@ type shared struct {
 	roots    atomic.Pointer[x509.CertPool]
 	history  history
 	notified notifications
+	said     transcript
 	// clockOffset is the time.Duration by which the hosts' clocks are ahead of the machine's clock.
 	clockOffset atomic.Int64
 	// deployments and upgrades count those operations.
@@ -123,7 +124,9 @@ func (c *cluster) output(ctx context.Context, h lab.Host, arguments string, stdi
 	cmd := exec.CommandContext(ctx, c.path("netctl"), strings.Fields(arguments)...)
 	cmd.Env = append(os.Environ(), "DOCKER_HOST=unix://"+h.Socket, "DOCKER_CONFIG="+c.path("docker"))
 	cmd.Dir, cmd.Stdin, cmd.Stdout, cmd.Stderr = c.Dir, stdin, &stdout, &stderr
-	if err := cmd.Run(); err != nil {
+	err := cmd.Run()
+	c.said.add(slices.Concat(stderr.Bytes(), stdout.Bytes()))
+	if err != nil {
 		const shown = 2000
 		err = cmp.Or(ctx.Err(), err) // await then reports the error of the previous attempt
 		text := stdout.String() + stderr.String()

@@ -32,10 +32,13 @@ type outcome struct {
 	failures []load.Sample
 	// logSizes contains the size of each daemon's log before the step.
 	logSizes map[string]int
+	// protections contains the protective labels of each service before the step.
+	protections map[string][]string
 }
 
 // settling lists the invariants that are checked while the clients still run.
 var settling = []invariant{
+	{"one cluster accepts writes", (*cluster).oneClusterExists, true},
 	{"every service runs its tasks", (*cluster).servicesConverge, true},
 	{"the database is available", (*cluster).databaseResponds, true},
 	{"all routes lead to the current version", (*cluster).routesAgree, true},
@@ -54,6 +57,7 @@ var settled = []invariant{
 	{"planned operations log no error", (*cluster).nothingWasLogged, false},
 	{"planned operations send no notification", (*cluster).nothingWasSent, false},
 	{"each outage is reported once and ended once", (*cluster).alertsAlternate, false},
+	{"no protection ends without a message", (*cluster).lostProtectionsWereReported, false},
 	{"nft accepts a host's saved ruleset", (*cluster).rulesetLoads, false},
 }
 

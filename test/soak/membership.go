@@ -83,33 +83,6 @@ func (c *cluster) leaveAndJoin(ctx context.Context, h lab.Host, removal string) 
 	return c.joinAsWorker(ctx, h)
 }
 
-// removedReturns removes a worker while it has no power. It must stop when it returns, and then joins as a new node.
-func (c *cluster) removedReturns(ctx context.Context) error {
-	h := pick(c.random, c.Lab.Hosts()[lab.Managers:]...)
-	if h.Name == c.tunneled || c.runsRelease() { // neither can learn of its removal
-		return c.rejoinHost(ctx, h)
-	}
-	if err := c.run(ctx, "node drain --move-volumes "+h.Name); err != nil {
-		return err
-	}
-	err := errors.Join(c.cutPower(ctx, h), c.run(ctx, "node rm --force "+h.Name), c.Lab.Plug(ctx, h),
-		c.Lab.StartDaemon(ctx, h))
-	if err != nil {
-		return err
-	}
-	err = c.await(ctx, "a report of the removal", func(ctx context.Context) error {
-		text, err := c.output(ctx, h, "info --format {{.Swarm.Error}}", nil)
-		if err == nil && !strings.Contains(text, "was removed") {
-			err = fmt.Errorf("%s reports %q", h.Name, text)
-		}
-		return err
-	})
-	if err := errors.Join(err, c.runOn(ctx, h, "swarm leave")); err != nil {
-		return err
-	}
-	return c.joinAsWorker(ctx, h)
-}
-
 func (c *cluster) joinAsWorker(ctx context.Context, h lab.Host) error {
 	token, err := c.query(ctx, "swarm join-token --quiet worker")
 	if err != nil {

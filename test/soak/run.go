@@ -60,8 +60,12 @@ func (c *cluster) perform(ctx context.Context, s Step) error {
 		}
 		o.logSizes[h.Name] = int(info.Size())
 	}
+	var err error
+	if o.protections, err = c.protections(ctx); err != nil {
+		return err
+	}
 	prober, stopDatabase := load.Start(ctx, requestPause, c.routes()...), c.useDatabase(ctx)
-	err := c.act(ctx, s)
+	err = c.act(ctx, s)
 	if err == nil {
 		err = c.check(ctx, settling, o)
 	}

@@ -1,0 +1,100 @@
+package soak
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+
+	"shoal/test/framework/lab"
+)
+
+// removedReturns removes a worker while it has no power. It must stop when it returns, and then joins as a new node.
+func (c *cluster) removedReturns(ctx context.Context) error {
+	h := pick(c.random, c.Lab.Hosts()[lab.Managers:]...)
+	if h.Name == c.tunneled || c.runsRelease() { // neither can learn of its removal
+		return c.rejoinHost(ctx, h)
+	}
+	if err := c.run(ctx, "node drain --move-volumes "+h.Name); err != nil {
+		return err
+	}
+	err := errors.Join(c.cutPower(ctx, h), c.run(ctx, "node rm --force "+h.Name), c.Lab.Plug(ctx, h),
+		c.Lab.StartDaemon(ctx, h))
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(c.awaitExclusion(ctx, h, "was removed"), c.runOn(ctx, h, "swarm leave")); err != nil {
+		return err
+	}
+	return c.joinAsWorker(ctx, h)
+}
+
+func (c *cluster) awaitExclusion(ctx context.Context, h lab.Host, reason string) error {
+	return c.await(ctx, "the exclusion of "+h.Name, func(ctx context.Context) error {
+		text, err := c.output(ctx, h, "info --format {{.Swarm.Error}}", nil)
+		if err == nil && !strings.Contains(text, reason) {
+			err = fmt.Errorf("%s reports %q", h.Name, text)
+		}
+		return err
+	})
+}
+
+// emptyDiskReturns rebuilds the worker that has no standalone container. It joins before its old node is removed.
+func (c *cluster) emptyDiskReturns(ctx context.Context) error {
+	h := c.Lab.Hosts()[Hosts-1]
+	old, err := c.query(ctx, "node inspect --format {{.ID}} "+h.Name)
+	if err := errors.Join(err, c.run(ctx, "node drain --move-volumes "+h.Name)); err != nil {
+		return err
+	}
+	err = errors.Join(c.cutPower(ctx, h), c.Lab.ReplaceDisk(ctx, h, ""), c.Lab.Plug(ctx, h), c.Lab.StartDaemon(ctx, h))
+	if err != nil {
+		return err
+	}
+	return errors.Join(c.joinAsWorker(ctx, h), c.run(ctx, "node rm --force "+old[0]))
+}
+
+// oldDiskReturns restores a manager or a worker to a state from before a deployment and a restart. It spares the
+// database, which would lose writes.
+func (c *cluster) oldDiskReturns(ctx context.Context) error {
+	database, err := c.databaseHost(ctx)
+	if err != nil {
+		return err
+	}
+	h, file := c.otherHost(database.Name), c.path("disk.img")
+	c.avoided = h.Name
+	err = errors.Join(c.Lab.SaveDisk(ctx, h, file), c.Lab.StopDaemon(ctx, h), c.Lab.StartDaemon(ctx, h),
+		c.Lab.Ready(ctx), c.deployNewer(ctx))
+	if err != nil {
+		return err
+	}
+	return errors.Join(c.cutPower(ctx, h), c.Lab.ReplaceDisk(ctx, h, file), os.Remove(file), c.Lab.Heal(ctx))
+}
+
+// cloneStarts starts a copy of a manager or a worker next to its original.
+func (c *cluster) cloneStarts(ctx context.Context) error {
+	if c.runsRelease() {
+		return nil
+	}
+	original := c.otherHost(c.tunneled)
+	return c.Lab.WithClone(ctx, original, func(clone lab.Host) error {
+		return c.awaitExclusion(ctx, clone, "copy of the node that is running at "+original.Address.String())
+	})
+}
+
+// oneClusterExists expects all hosts that accept writes to follow the same leader.
+func (c *cluster) oneClusterExists(ctx context.Context, _ *outcome) error {
+	leaders := map[string][]string{}
+	for _, h := range c.Lab.Hosts() {
+		text, _ := c.output(ctx, h, "node ls --format {{.ManagerStatus}}:{{.ID}}", nil) // it fails on workers
+		for _, node := range strings.Fields(text) {
+			if id, leads := strings.CutPrefix(node, "Leader:"); leads {
+				leaders[id] = append(leaders[id], h.Name)
+			}
+		}
+	}
+	if len(leaders) != 1 {
+		return fmt.Errorf("the hosts follow these leaders: %v", leaders)
+	}
+	return nil
+}
