@@ -41,6 +41,8 @@ type member struct {
 	wg     sync.WaitGroup
 	// desiredRole has the newest role that the managers assigned to this node.
 	desiredRole latest[swarm.NodeRole]
+	// recoveredAt is the address of the manager that has superseded this manager, until the next certificate request.
+	recoveredAt atomic.Pointer[string]
 	// authority has the newest cluster object, for changes of the certificate authority.
 	authority latest[*api.Cluster]
 	// changing is held while the node changes its role, its certificate or its cluster.

@@ -201,6 +201,7 @@ func (n *Node) restart(old *member, state *State) (*member, error) {
 // happens if somebody used --force-new-cluster there while this manager was still alive.
 func (m *member) Superseded(addr string) {
 	m.rememberManagers([]string{addr})
+	m.recoveredAt.Store(&addr)
 	select {
 	case m.desiredRole <- swarm.NodeRoleWorker:
 	default: // a role change is under way, and the manager calls this again

@@ -115,7 +115,11 @@ func (m *member) changeRole(ctx context.Context, role swarm.NodeRole) error {
 // certificateFor requests a certificate for the role. A manager gets a worker's certificate only after the others
 // have removed it from the Raft group.
 func (m *member) certificateFor(ctx context.Context, role swarm.NodeRole) (*ca.Credentials, error) {
-	creds, err := join.Renew(ctx, m.client, m.Managers(), m.source.Current().RootsPEM())
+	managers := m.Managers()
+	if addr := m.recoveredAt.Swap(nil); addr != nil { // the former managers may still have a leader of their own
+		managers = []string{*addr}
+	}
+	creds, err := join.Renew(ctx, m.client, managers, m.source.Current().RootsPEM())
 	if err != nil {
 		return nil, err
 	}

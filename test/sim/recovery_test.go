@@ -16,7 +16,7 @@ import (
 	"shoal/test/framework/lab"
 )
 
-// recoverQuorum loses two of three managers, and follows the manual: it forces a new cluster and removes them.
+// recoverQuorum loses two of three managers, and follows the manual: it forces a new cluster.
 func recoverQuorum(t *testing.T) (s *Script, survivor *Host, lost []*Host) {
 	c := newCluster(t, Config{
 		Managers: 3, Workers: 1, Election: time.Second, Heartbeat: time.Second, GossipScale: 3, Seed: seed(t)})
@@ -36,10 +36,27 @@ func recoverQuorum(t *testing.T) (s *Script, survivor *Host, lost []*Host) {
 		tokens.Worker == c.tokens.Worker {
 		t.Error("the recovered cluster accepts the previous join tokens")
 	}
-	for _, h := range lost {
-		must(t, s.op.RemoveNode(t.Context(), h.nodeID()))
-	}
 	return s, survivor, lost
+}
+
+// returnApart starts the lost managers, and connects them to the cluster only when they have elected a leader.
+func returnApart(t *testing.T, s *Script, lost []*Host) {
+	s.c.underlay.Split(1, lost[0].addr, lost[1].addr)
+	must(t, start(lost...)(t.Context()))
+	must(t, s.until(t.Context(), "the lost managers have no leader of their own", func() bool {
+		return slices.ContainsFunc(lost, func(h *Host) bool { return managerOf(h) != nil && managerOf(h).Leads() })
+	}))
+	s.c.underlay.Heal()
+}
+
+func TestFormerManagersWithAQuorumBecomeWorkers(t *testing.T) {
+	parallel(t)
+	s, survivor, lost := recoverQuorum(t)
+	returnApart(t, s, lost)
+	must(t, s.until(t.Context(), "a second cluster remains", func() bool {
+		return !slices.ContainsFunc(lost, func(h *Host) bool { return managerOf(h) != nil })
+	}))
+	must(t, commitNothing(t.Context(), survivor))
 }
 
 // TestRemovedManagersStop checks that at most one cluster accepts writes once the machines can reach each other.
@@ -47,12 +64,10 @@ func TestRemovedManagersStop(t *testing.T) {
 	parallel(t)
 	s, survivor, lost := recoverQuorum(t)
 	ctx := t.Context()
-	s.c.underlay.Split(1, lost[0].addr, lost[1].addr)
-	must(t, start(lost...)(ctx))
-	must(t, s.until(ctx, "the removed managers have no leader of their own", func() bool {
-		return slices.ContainsFunc(lost, func(h *Host) bool { return managerOf(h) != nil && managerOf(h).Leads() })
-	}))
-	s.c.underlay.Heal()
+	for _, h := range lost {
+		must(t, s.op.RemoveNode(ctx, h.nodeID()))
+	}
+	returnApart(t, s, lost)
 	for _, h := range lost {
 		must(t, s.expelled(ctx, h, "was removed"))
 	}
