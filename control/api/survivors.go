@@ -24,3 +24,9 @@ func (n *Node) MayRunTasks() bool {
 	return n != nil && n.Status.State != swarm.NodeStateReady && n.Status.Message != MessageHalted &&
 		n.Status.Message != MessageLeft
 }
+
+// Succeeds reports whether n is ready, and has joined later than another node with the same host name or address.
+func (n *Node) Succeeds(old *Node) bool {
+	return n.Status.State == swarm.NodeStateReady && n.CreatedAt.After(old.CreatedAt) &&
+		(n.Description.Hostname == old.Description.Hostname || n.Status.Addr != "" && n.Status.Addr == old.Status.Addr)
+}

@@ -42,7 +42,7 @@ func OfNode(now time.Time, n *api.Node, nodes func() []*api.Node) Findings {
 		}
 	}
 	if orchestrate.Down(n) {
-		add("", f.down(n), problem.Args{})
+		add("", f.down(n, nodes), problem.Args{})
 		return f
 	}
 	if m := n.ManagerStatus; m != nil && m.Reachability == swarm.ReachabilityUnreachable {
@@ -86,8 +86,15 @@ func (f *Findings) leadsTwoManagers(n *api.Node, nodes func() []*api.Node) bool 
 	return managers == 2
 }
 
-func (f *Findings) down(n *api.Node) Problem {
+func (f *Findings) down(n *api.Node, nodes func() []*api.Node) Problem {
 	p := Problem{Code: problem.NodeDown, Since: n.DownSince, Reason: n.Status.Message}
+	f.ReadsNodes = nodes != nil
+	if f.ReadsNodes && slices.ContainsFunc(nodes(), func(other *api.Node) bool { return other.Succeeds(n) }) {
+		p.Reason = "a newer node has the same host name or address, and the old node has the ID " + n.ID
+		if n.ManagerStatus != nil {
+			p.Reason += ". No new manager can use its address until it is demoted"
+		}
+	}
 	if n.ManagerStatus != nil {
 		p.Code = problem.ManagerDown
 		return p

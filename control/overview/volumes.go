@@ -54,11 +54,8 @@ func (c *serviceCheck) leftBehind(t *api.Task, other localvolumes.OtherCopy) {
 }
 
 func (c *serviceCheck) copyArgs(t *api.Task, other localvolumes.OtherCopy) problem.Args {
-	args := problem.Args{"volume": other.Volume, "node": other.Hostname, "current": t.NodeID}
-	if n := c.view.Node(t.NodeID); n != nil {
-		args["current"] = n.Description.Hostname
-	}
-	return args
+	return problem.Args{"volume": other.Volume, "node": localvolumes.Ref(c.view, other.Volume, other.NodeID),
+		"current": localvolumes.Ref(c.view, other.Volume, t.NodeID)}
 }
 
 // awaitsVolume reports pending tasks that wait for their volumes. It returns false if they wait for something else.

@@ -80,6 +80,27 @@ func hostname(v View, volume, nodeID string) string {
 	return nodeID
 }
 
+// Ref returns the name by which a command can select a node. That is its ID if another node has the same host name.
+func Ref(v View, volume, nodeID string) string {
+	name := hostname(v, volume, nodeID)
+	isNamesake := func(n *api.Node) bool { return n.ID != nodeID && n.Description.Hostname == name }
+	if v.Node(nodeID) != nil && slices.ContainsFunc(v.Nodes(), isNamesake) {
+		return nodeID
+	}
+	return name
+}
+
+// rejoinedAs returns the node as which the machine of a node that is down has joined again with its volume, or nil.
+func rejoinedAs(v View, volume string, old *api.Node) *api.Node {
+	created, _ := old.VolumeOrigin(volume)
+	for _, n := range v.NodesWithVolume(volume) {
+		if own, _ := n.VolumeOrigin(volume); own == created && orchestrate.Down(old) && n.Succeeds(old) {
+			return n
+		}
+	}
+	return nil
+}
+
 // absence returns why a node is unreachable, as the end of a sentence.
 func absence(v View, nodeID string) string {
 	if v.Node(nodeID) == nil {

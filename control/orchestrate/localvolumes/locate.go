@@ -75,7 +75,7 @@ func avoidReleased(v View, at *scheduler.Location, volume string) {
 			at.Avoid = append(at.Avoid, b.NodeID)
 			at.Hint = fmt.Sprintf("node %s has a released copy of volume %s: remove it on that node with "+
 				"`netctl volume rm`, or use it with `netctl volume move --no-copy %[2]s %[1]s`",
-				hostname(v, volume, b.NodeID), volume)
+				Ref(v, volume, b.NodeID), volume)
 		}
 	}
 }
@@ -119,12 +119,16 @@ func obstacle(v View, volumes []string, nodeID string) string {
 
 // unavailable returns why no task can start with a node's copy and how to end the wait, or "".
 func unavailable(v View, volume, nodeID string) string {
-	n, b, host := v.Node(nodeID), bindingOn(v, volume, nodeID), hostname(v, volume, nodeID)
+	n, b, host := v.Node(nodeID), bindingOn(v, volume, nodeID), Ref(v, volume, nodeID)
 	switch {
 	case n == nil:
 		return fmt.Sprintf("volume %s is on node %s, which was removed: %s", volume, host, replace(v, volume, nodeID))
 	case n.HasSharedVolume(volume) && !orchestrate.Available(n):
 		return sharedHint(v, volume, sharingNodes(v, volume))
+	case rejoinedAs(v, volume, n) != nil:
+		return fmt.Sprintf("volume %s is on node %s, whose machine has joined again as a new node: run `netctl node "+
+			"rm --force %s`, and then `netctl volume move --no-copy %s %s`", volume, n.Description.Hostname, nodeID,
+			copyArgs(v, volume, nodeID), rejoinedAs(v, volume, n).ID)
 	case len(n.Survivors) > 0:
 		return fmt.Sprintf("volume %s is on node %s, whose address responds, so its tasks may still be running: "+
 			"start shoald on that node, or run `netctl node rm --force %[2]s` if the machine was replaced",
@@ -154,7 +158,7 @@ func replace(v View, volume, nodeID string) string {
 	release := fmt.Sprintf("start without the data with `netctl volume release %s`", args)
 	if others := unboundCopies(v, volume); len(others) > 0 && !slices.Contains(others, nodeID) {
 		return fmt.Sprintf("use the copy on %s with `netctl volume move --no-copy %s %[1]s`, or %[3]s",
-			hostname(v, volume, others[0]), args, release)
+			Ref(v, volume, others[0]), args, release)
 	}
 	return fmt.Sprintf("restore a backup with `netctl volume import %s NODE`, or %s", volume, release)
 }
@@ -162,7 +166,7 @@ func replace(v View, volume, nodeID string) string {
 // copyArgs returns the command-line arguments that select a node's copy.
 func copyArgs(v View, volume, nodeID string) string {
 	if len(defaultCopies(v, volume)) > 1 {
-		return "--from " + hostname(v, volume, nodeID) + " " + volume
+		return "--from " + Ref(v, volume, nodeID) + " " + volume
 	}
 	return volume
 }

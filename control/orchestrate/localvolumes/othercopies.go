@@ -86,6 +86,14 @@ func unusedCopies(v View, s *api.Service, volume string, tasks []*api.Task) (nod
 	for _, b := range activeBindings(v, volume) { // such as the copy of a slot that is scaled down
 		accounted[b.NodeID] = accounted[b.NodeID] || slices.ContainsFunc(b.Claims, ofService(s.Spec.Name))
 	}
+	for _, old := range v.NodesWithVolume(volume) { // two nodes of one machine have the same copy
+		if !orchestrate.Down(old) {
+			continue
+		}
+		if n := rejoinedAs(v, volume, old); n != nil {
+			accounted[n.ID], accounted[old.ID] = accounted[n.ID] || accounted[old.ID], true
+		}
+	}
 	for _, n := range v.NodesWithVolume(volume) {
 		if !accounted[n.ID] && lockingMove(v, volume, n.ID) == nil {
 			nodes = append(nodes, n.ID)
