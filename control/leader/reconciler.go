@@ -22,7 +22,7 @@ type reconciler struct {
 	sched *scheduler.Scheduler
 
 	queue queue
-	// globals holds the services with a task on each node: a change of any node may concern them.
+	// globals holds the services with constraints or a task on each node: a change of any node may concern them.
 	globals map[string]bool
 	// dependents holds the services that wait for others, by their ids, with the names that those may have.
 	dependents map[string][]string

@@ -9,6 +9,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/orchestrate"
 	"shoal/control/store"
 )
 
@@ -57,7 +58,8 @@ func (s *reconciler) wakeServices(c store.Change) {
 	case *api.Service:
 		s.queue.add(api.KeyOf(o))
 		s.wakeDependents(o.Spec.Name)
-		if delete(s.globals, o.ID); c.New != nil && o.PerNode() {
+		delete(s.globals, o.ID)
+		if c.New != nil && (o.PerNode() || len(orchestrate.Constraints(&o.Spec.TaskTemplate)) > 0) {
 			s.globals[o.ID] = true
 		}
 	case *api.Task:
@@ -71,8 +73,8 @@ func (s *reconciler) wakeServices(c store.Change) {
 	}
 }
 
-// nodeChanged queues the services with tasks on the node and all global services, unless only fields changed that no
-// orchestrator reads.
+// nodeChanged queues the services with tasks on the node and all global or constrained services, unless only fields
+// changed that no orchestrator reads.
 func (s *reconciler) nodeChanged(c store.Change) {
 	before, _ := c.Old.(*api.Node)
 	after, _ := c.New.(*api.Node)

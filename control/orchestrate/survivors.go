@@ -21,14 +21,10 @@ func StrandedPeer(v View, n *api.Node, t *api.Task) *api.Task {
 
 func isTiedToNode(v View, t *api.Task) bool {
 	s := v.Service(t.ServiceID)
-	switch {
-	case s == nil:
+	if s == nil {
 		return t.Standalone()
-	case AwaitsVolumeNode(v, s, t):
-		return true
 	}
-	return len(Constraints(&s.Spec.TaskTemplate)) > 0 &&
-		!slices.ContainsFunc(v.Nodes(), func(n *api.Node) bool { return Eligible(s, n) })
+	return AwaitsVolumeNode(v, s, t) || hasNoOtherNode(v, s)
 }
 
 // sharesNetwork reports whether two tasks can address each other on an overlay network.

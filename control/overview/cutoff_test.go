@@ -56,3 +56,12 @@ func TestClientsOfABoundTaskWhoseDaemonIsDown(t *testing.T) {
 		})
 	}
 }
+
+func TestTaskWhoseOnlyNodeIsDown(t *testing.T) {
+	w := newWorld()
+	w.web.Spec.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.id==h2"}}
+	w.runs(1, 500).NodeID = "h2"
+	w.h2.Status.State, w.h2.DownSince = swarm.NodeStateDown, ago(100)
+	check(t, OfService(now, w, w.web, w.TasksByService("web")),
+		"error waiting for 1m40s: web cannot run on another node: waiting for node h2…")
+}

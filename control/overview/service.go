@@ -53,6 +53,7 @@ func OfService(now time.Time, v View, s *api.Service, tasks []*api.Task) Finding
 	c.failedRun()
 	c.waiting(c.failing())
 	c.nowhere()
+	c.awaitingOnlyNode()
 	c.scaling()
 	c.noStandby()
 	c.notListening()

@@ -59,6 +59,22 @@ func (c *serviceCheck) nowhere() {
 	}
 }
 
+// awaitingOnlyNode reports tasks that are not replaced, because no other node satisfies their constraints.
+func (c *serviceCheck) awaitingOnlyNode() {
+	if len(orchestrate.Constraints(&c.s.Spec.TaskTemplate)) == 0 {
+		return
+	}
+	c.ReadsNodes = true
+	waiting := slices.DeleteFunc(slices.Clone(c.tasks), func(t *api.Task) bool {
+		return !orchestrate.AwaitsOnlyNode(c.view, c.s, t) || orchestrate.AwaitsVolumeNode(c.view, c.s, t)
+	})
+	if len(waiting) > 0 {
+		n := c.view.Node(waiting[0].NodeID)
+		c.add("/node", Problem{Code: problem.OnlyNodeDown, Since: n.DownSince, NodeID: n.ID,
+			Reason: orchestrate.FailoverNote(c.now, c.view, c.s, waiting[0])}, c.some(len(waiting)))
+	}
+}
+
 // satisfying returns the nodes that satisfy all constraints. If there is none, why names the constraint to blame.
 func satisfying(nodes []*api.Node, constraints []string) (allowed []*api.Node, why string) {
 	matching := func(expressions ...string) []*api.Node {

@@ -56,7 +56,8 @@ var (
 // Problems of nodes that are down.
 var (
 	ManagerDown = define("manager-down", KindNodeDown, Error, "Manager {node} is down",
-		checkMachine+" "+needsQuorum+" If this manager is permanently lost, demote and remove it.")
+		checkMachine+" "+needsQuorum+" If this manager is permanently lost, demote and remove it, or rebuild it and "+
+			"run netctl install --replace.")
 	NodeDown = define("node-down", KindNodeDown, Error, "Node {node} is down", "{cause} "+removeIfLost,
 		removeNode)
 	DrainedNodeDown = define("drained-node-down", KindNodeDown, Notice, "Node {node} is drained and down",
@@ -269,6 +270,8 @@ var (
 	StartStuck     = define("start-stuck", KindWaiting, Error, slowStart, "{cause}")
 	RuntimeFailure = define("runtime-failure", KindWaiting, Error, "{tasks} cannot start because of a node failure",
 		"Check containerd on that node (systemctl status containerd), or drain the node.")
+	OnlyNodeDown = define("only-node-down", KindWaiting, Error, "{tasks} cannot run on another node",
+		"Start {node}, change the service's constraints, or make another node satisfy them.")
 	NetworkFull = define("network-full", KindWaiting, Error, "{tasks} cannot get an IP address",
 		"Run fewer tasks on that network, or move the service to a network with a larger subnet.")
 	DependencyStarting = define("dependency-starting", KindWaiting, Notice, "{service} is waiting for another service",
