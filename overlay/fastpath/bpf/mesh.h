@@ -313,7 +313,7 @@ static __always_inline int from_client(struct __sk_buff *skb, bool ipv6)
 	if (action != TC_ACT_OK)
 		return action;
 	if (path.to.vtep)
-		return send_to_remote_backend(skb, &path);
+		return has_valid_checksum(skb) ? send_to_remote_backend(skb, &path) : TC_ACT_SHOT;
 	if (!set_ethernet_header(skb, &path.eth))
 		return TC_ACT_SHOT;
 	return bpf_redirect_peer(path.to.host_ifindex, 0);

@@ -66,10 +66,20 @@ static __always_inline __u16 csum_fold(__u32 sum)
 // ip4_csum returns the checksum of an IPv4 header without options. It returns 0 if the header's checksum is correct.
 static __always_inline __u16 ip4_csum(const void *ip) { return csum_fold(sum_words(ip, sizeof(struct iphdr) / 2)); }
 
+#define TCP_DATA_OFFSET 12 // the byte with the length of the TCP header
+
 // fits_mtu reports whether the IP packet, or each segment of a GSO packet, is at most mtu bytes long.
 static __always_inline bool fits_mtu(struct __sk_buff *skb, __u32 l3_off, __u32 mtu, bool ipv6)
 {
-	return (skb->gso_size ? skb->gso_size + ip_hlen(ipv6) + sizeof(struct tcphdr) : skb->len - l3_off) <= mtu;
+	if (!skb->gso_size)
+		return skb->len - l3_off <= mtu;
+	// Each segment repeats the TCP options.
+	__u8 proto = 0, data_offset = 0;
+	bpf_skb_load_bytes(skb, l3_off + (ipv6 ? offsetof(struct ipv6hdr, nexthdr) : offsetof(struct iphdr, protocol)),
+			   &proto, 1);
+	bpf_skb_load_bytes(skb, l3_off + ip_hlen(ipv6) + TCP_DATA_OFFSET, &data_offset, 1);
+	__u32 l4_len = proto == IPPROTO_TCP ? (data_offset >> 4) * 4 : sizeof(struct udphdr);
+	return skb->gso_size + ip_hlen(ipv6) + l4_len <= mtu;
 }
 
 // flow contains the addresses and ports of one direction of a connection.
