@@ -105,6 +105,9 @@ func overlaySysctls(n Network) []SetSysctl {
 	if n.Balancer != nil {
 		out = append(out,
 			SetSysctl{n.Namespace, forward4, "1"},
+			// The VXLAN device reports a tunnel's MTU in the packet's own buffer, to which conntrack then applies the
+			// packet's DNAT. That ICMP error never reaches the client, so the namespace must send its own.
+			SetSysctl{n.Namespace, "net.ipv4.ip_forward_use_pmtu", "1"},
 			SetSysctl{n.Namespace, Forwarding6, "1"},
 			SetSysctl{n.Namespace, conntrackAcct, "1"},
 		)

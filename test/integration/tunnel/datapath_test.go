@@ -11,6 +11,8 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"os"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -56,8 +58,18 @@ func TestDatapath(t *testing.T) {
 	}
 	c.step("PacketSizes", sizes)
 	c.step("FastPath", func(c *cluster) { c.usesFastPath(h[2], near, far) })
+	c.step("CorruptPackets", func(c *cluster) { c.dropsCorruptPackets(h[4], h[1], far) })
 	c.step("EqualShares", equalShares)
 	c.step("NoFindings", noFindings)
+	c.step("EntryNodeWithoutEBPF", func(c *cluster) {
+		wrapper := filepath.Join(c.TempDir(), "shoald")
+		script := fmt.Sprintf("#!/bin/sh\nexec %s \"$@\" --datapath kernel\n", labtest.Daemon(c))
+		c.must(os.WriteFile(wrapper, []byte(script), 0o755), c.lab.ReplaceDaemon(c.Context(), h[2], wrapper))
+		c.prints(h[2], "datapath --format json", `"Driver": *"kernel"`)
+		c.allSizes(h[4].NamespacePath(), netip.AddrPortFrom(h[2].Public, far.port))
+		c.dropsCorruptPackets(h[4], h[2], far)
+		c.must(c.lab.ReplaceDaemon(c.Context(), h[2], labtest.Daemon(c)))
+	})
 	c.step("SmallerTunnelMTU", func(c *cluster) {
 		// The path drops large packets silently. The node must still connect, report that, and receive the fix.
 		c.sh(h[3], `nft 'table ip narrow {
