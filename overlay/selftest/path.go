@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"os"
 	"slices"
+	"sync"
 	"syscall"
 	"time"
 
@@ -60,8 +61,54 @@ func check(
 	if p.ChecksumOffloadWorks, err = passes(ctx, summed, 0, tries); err != nil {
 		return p, err
 	}
+	p.ChecksumOffloadWorks = p.ChecksumOffloadWorks || !losesOnly(summed, 0, plain, tries)
 	p.MTU, err = largest(ctx, plain, mtu, tries, roundTrip)
 	return p, err
+}
+
+// A fault is confirmed with comparedPairs pairs of messages, of which at least controlsMin small, plain messages must
+// pass. A path that loses packets at random passes that test less than once in 10,000 times, at any rate of loss.
+const comparedPairs, controlsMin = 24, 10
+
+// losesOnly reports whether all messages of a size on one socket are lost, while small messages on the control socket
+// pass. Otherwise the cause of a lost message was a congested link or a busy peer.
+func losesOnly(suspect net.Conn, size int, control net.Conn, tries []time.Duration) bool {
+	suspectNonce, controlNonce := rand.Uint64()&^answerBit, rand.Uint64()&^answerBit
+	for range comparedPairs {
+		// A message that cannot be sent is a lost message.
+		_, _ = suspect.Write(question(suspectNonce, size))
+		_, _ = control.Write(question(controlNonce, 0))
+	}
+	until := time.Now().Add(tries[len(tries)-1])
+	var mu sync.Mutex
+	counts := map[uint64]int{}
+	count := func(c net.Conn) {
+		for nonce, ok := nextAnswer(c, until); ok; nonce, ok = nextAnswer(c, until) {
+			mu.Lock()
+			counts[nonce]++
+			mu.Unlock()
+		}
+	}
+	var both sync.WaitGroup
+	both.Go(func() { count(suspect) })
+	count(control)
+	both.Wait()
+	return counts[suspectNonce] == 0 && counts[controlNonce] >= controlsMin
+}
+
+// nextAnswer returns the nonce of the next response. ok is false after the deadline.
+func nextAnswer(c net.Conn, deadline time.Time) (nonce uint64, ok bool) {
+	c.SetReadDeadline(deadline)
+	b := make([]byte, headerBytes)
+	for {
+		n, err := c.Read(b)
+		if err != nil && !refused(err) && !tooBig(err) {
+			return 0, false
+		}
+		if nonce, isAnswer, ok := parse(b[:n]); ok && isAnswer {
+			return nonce, true
+		}
+	}
 }
 
 // leastMTU is assumed to pass if the smallest message passes.
@@ -70,7 +117,7 @@ const leastMTU = headerBytes + packetOverhead
 // largest returns the size of the largest packet that passes. If mtu does not pass, it searches by bisection.
 func largest(ctx context.Context, c net.Conn, mtu int, tries []time.Duration, roundTrip time.Duration) (int, error) {
 	whole, err := passes(ctx, c, mtu-packetOverhead, tries)
-	if whole || err != nil {
+	if whole || err != nil || !losesOnly(c, mtu-packetOverhead, c, tries) {
 		return mtu, err
 	}
 	timeouts := []time.Duration{searchTimeouts[0], searchTimeouts[1] + roundTrip}

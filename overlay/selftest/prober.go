@@ -14,6 +14,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"shoal/overlay/netns"
 )
 
@@ -259,6 +261,10 @@ func (p *Prober) test(ctx context.Context, t Targets, peers []Peer) {
 			return
 		}
 		for i, peer := range some {
+			if errors.Is(errs[i], unix.ENETUNREACH) { // the namespace of a joining node has no address yet
+				p.ways[peer.ID].due = time.Now().Add(retestUnconfirmed)
+				continue
+			}
 			if errs[i] != nil {
 				p.cfg.Logger.Warn("failed to test the data path to a node", "node", peer.Name, "error", errs[i])
 				p.ways[peer.ID].due = time.Now().Add(retestBad)
