@@ -7,9 +7,11 @@ import (
 	"errors"
 	"net"
 	"net/netip"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"testing"
 	"time"
 
@@ -203,5 +205,53 @@ func TestLabReplayNeedsNoRetransmission(t *testing.T) {
 		defer l.Close()
 		must(t, Release(ctx, task, func() { must(t, recorder.Replay(ctx, map[string]Peer{"eth0": {client, "eth0"}})) }))
 		must(t, <-connected)
+	}
+}
+
+// A client of a server that speaks first never sends the packet that would repair a forgotten connection.
+func TestLabReplayFitsIntoTheBacklog(t *testing.T) {
+	const clients, backlog = 100, 16
+	client, task := pair(t)
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+	must(t, netns.Do(task, func() error {
+		return os.WriteFile("/proc/sys/net/core/somaxconn", []byte(strconv.Itoa(backlog)), 0)
+	}))
+	must(t, Hold(ctx, task, time.Now().Add(time.Hour)))
+	recorder, err := Record(task)
+	must(t, err)
+	defer recorder.Close()
+	greeted := make(chan error, clients)
+	for range clients {
+		go func() {
+			conn, err := netns.Dial(ctx, client, "tcp", "192.0.2.2:80")
+			if err == nil {
+				context.AfterFunc(ctx, func() { conn.Close() })
+				_, err = conn.Read(make([]byte, 1))
+			}
+			greeted <- err
+		}()
+	}
+	for waiting := 0; waiting < clients; time.Sleep(time.Millisecond) {
+		sockets, err := sockdiag.Connected(client, unix.IPPROTO_TCP)
+		must(t, errors.Join(err, ctx.Err()))
+		waiting = len(sockets)
+	}
+	const noRetransmission = "add table inet t; add chain inet t c { type filter hook output priority 0; }; " +
+		"add rule inet t c tcp flags == syn drop"
+	must(t, exec.Command("nsenter", "--net="+client, "nft", noRetransmission).Run())
+	l, err := netns.Listen(ctx, task, "tcp", "[::]:80")
+	must(t, err)
+	defer l.Close()
+	go func() {
+		for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
+			time.Sleep(time.Millisecond)
+			_, _ = conn.Write([]byte("+")) // the client notices a missing greeting
+			conn.Close()
+		}
+	}()
+	must(t, Release(ctx, task, func() { must(t, recorder.Replay(ctx, map[string]Peer{"eth0": {client, "eth0"}})) }))
+	for range clients {
+		must(t, <-greeted)
 	}
 }

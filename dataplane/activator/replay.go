@@ -7,12 +7,14 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"time"
 
 	"github.com/mdlayher/socket"
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
 	"shoal/dataplane/sockdiag"
+	"shoal/internal/wait"
 	"shoal/overlay/netns"
 )
 
@@ -23,6 +25,8 @@ const (
 	virtioHeader   = 10
 	ethernetHeader = 14
 	maxFrameBytes  = 2048
+	// replayPause is the time between two batches of SYNs. After replayTimeout, most clients have retransmitted.
+	replayPause, replayTimeout = 5 * time.Millisecond, 3 * time.Second
 )
 
 // Recorder keeps copies of the SYNs that arrive in a namespace. It keeps the namespace alive until it is closed.
@@ -73,31 +77,57 @@ func capture(path string, kind int, filter []bpf.Instruction, configure func(*so
 // Replay sends the recorded SYNs again, so that their clients need not wait for a retransmission. peers is indexed by
 // the names of the task's interfaces. A frame enters through its original interface, so network policy and the return
 // path apply as usual. Replay skips closed ports, which the application may open before the client retransmits.
+//
+// If the SYNs exceed a listener's backlog, its kernel uses SYN cookies and then forgets the connections that do not
+// fit. A client that waits for the server's greeting would hang. Replay therefore sends only as many SYNs as fit, and
+// returns when it has sent all, or after replayTimeout.
 func (r *Recorder) Replay(ctx context.Context, peers map[string]Peer) error {
 	frames, err := r.read()
 	if err != nil || len(frames) == 0 {
 		return err
-	}
-	listeners, err := sockdiag.Listeners(r.path)
-	if err != nil && !errors.Is(err, sockdiag.ErrNotListed) {
-		return err
-	}
-	closed := func(f frame) bool {
-		return !slices.ContainsFunc(listeners,
-			func(l sockdiag.Listener) bool { return l.Protocol == "tcp" && l.At.Port() == f.port })
 	}
 	var links []net.Interface
 	err = netns.Do(r.path, func() (err error) {
 		links, err = net.Interfaces()
 		return err
 	})
-	for _, link := range links {
-		open := slices.DeleteFunc(frames[link.Index], closed)
-		if peer, known := peers[link.Name]; known && len(open) > 0 {
-			err = errors.Join(err, peer.send(ctx, open))
+	for deadline := time.Now().Add(replayTimeout); err == nil; err = wait.Sleep(ctx, replayPause) {
+		room, err := sockdiag.BacklogRoom(r.path)
+		if err != nil {
+			return err
+		}
+		waiting := 0
+		for _, link := range links {
+			peer, known := peers[link.Name]
+			if !known {
+				continue
+			}
+			var fitting []frame
+			fitting, frames[link.Index] = split(frames[link.Index], room)
+			waiting += len(frames[link.Index])
+			if len(fitting) > 0 {
+				err = errors.Join(err, peer.send(ctx, fitting))
+			}
+		}
+		if err != nil || waiting == 0 || time.Now().After(deadline) {
+			return err
 		}
 	}
 	return err
+}
+
+// split returns the frames that fit into the backlogs, and those that must wait. It reduces the room accordingly.
+func split(frames []frame, room map[uint16]int) (fitting, waiting []frame) {
+	for _, f := range frames {
+		switch free, listens := room[f.port]; {
+		case free > 0:
+			room[f.port]--
+			fitting = append(fitting, f)
+		case listens:
+			waiting = append(waiting, f)
+		}
+	}
+	return fitting, waiting
 }
 
 // frame is a SYN with its virtio and Ethernet headers, and its destination port.

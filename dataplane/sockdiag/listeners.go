@@ -56,6 +56,31 @@ func Listeners(path string) (out []Listener, err error) {
 	return out, err
 }
 
+// BacklogRoom returns, for each listening TCP port in the namespace at path, how many further handshakes can begin
+// without overflowing its backlog. The result can be negative.
+func BacklogRoom(path string) (map[uint16]int, error) {
+	sockets, err := list(path, listening|1<<unix.BPF_TCP_SYN_RECV, unix.IPPROTO_TCP)
+	if err != nil {
+		return nil, fmt.Errorf("list tcp sockets in network namespace %q: %w", path, err)
+	}
+	room := map[uint16]int{}
+	for _, s := range sockets {
+		if !s.listens {
+			continue
+		}
+		// A client may reach any of the port's sockets.
+		if before, seen := room[s.Local.Port()]; !seen || s.backlogRoom < before {
+			room[s.Local.Port()] = s.backlogRoom
+		}
+	}
+	for _, s := range sockets {
+		if _, listens := room[s.Local.Port()]; listens && !s.listens {
+			room[s.Local.Port()]--
+		}
+	}
+	return room, nil
+}
+
 // Program returns the name and process id of a program that has the socket open, such as "nginx (process 812)". It
 // returns "another process" if this process sees none: the socket may belong to the kernel.
 func Program(inode uint32) string {

@@ -122,6 +122,9 @@ func parse(r request, b []byte) Socket {
 		Local: addrPort(a.Family, a.ID.Local, a.ID.LocalPort), Peer: addrPort(a.Family, a.ID.Peer, a.ID.PeerPort),
 		listens: a.State == unix.BPF_TCP_LISTEN, Fresh: a.State == unix.BPF_TCP_SYN_RECV,
 	}
+	if s.listens {
+		s.backlogRoom = int(a.SendQueue) - int(a.ReceiveQueue)
+	}
 	attributes, err := netlink.NewAttributeDecoder(b[unsafe.Sizeof(a):])
 	if err != nil {
 		return s

@@ -27,9 +27,10 @@ type Socket struct {
 	// Sent and Received count what has passed over a TCP connection.
 	Sent, Received Traffic
 
-	listens bool
-	mark    uint32  // SO_MARK. The kernel reports it only to a process with CAP_NET_ADMIN.
-	key     request // names the socket to the kernel
+	listens     bool
+	backlogRoom int     // the connections that a listener can still queue
+	mark        uint32  // SO_MARK. The kernel reports it only to a process with CAP_NET_ADMIN.
+	key         request // names the socket to the kernel
 }
 
 // Traffic counts packets, and bytes without headers and without what was sent again.

@@ -69,11 +69,13 @@ func (d *taskActivator) Release(ctx context.Context, taskID string) error {
 			return
 		}
 		recorder := r.(*activator.Recorder)
-		if err := recorder.Replay(ctx, d.peers(taskID)); err != nil {
-			d.logger.Warn("failed to resume held connections, which continue when their clients retransmit",
-				"task", taskID, "error", err)
-		}
-		go recorder.Close()
+		go func() { // a slow application must not delay its task's start
+			defer recorder.Close()
+			if err := recorder.Replay(context.WithoutCancel(ctx), d.peers(taskID)); err != nil {
+				d.logger.Warn("failed to resume held connections, which continue when their clients retransmit",
+					"task", taskID, "error", err)
+			}
+		}()
 	})
 }
 
