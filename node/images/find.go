@@ -23,11 +23,14 @@ import (
 )
 
 const (
-	// nearMax is how many nodes are asked for a pinned image before its registry is.
-	nearMax = 32
-	// askedAtOnce bounds the nodes that are asked at the same time. askTimeout bounds the wait for one of them.
-	askedAtOnce = 16
-	askTimeout  = 2 * time.Second
+	// nearMax is how many nodes are asked for a pinned image before its registry is. awaitedMax is how many nodes
+	// awaitHolder asks.
+	nearMax, awaitedMax = 8, 32
+	// searchedAtOnce bounds the concurrent requests of a search that ends with the first source. Each request may need
+	// a TLS handshake, and all nodes search at the same time. askedAtOnce applies if every response is needed.
+	searchedAtOnce, askedAtOnce = sourcesMax, 16
+	// askTimeout bounds the wait for one node. It is long, because giving up on a busy source causes more requests.
+	askTimeout = 10 * time.Second
 	// sourcesMax is from how many nodes an image is read at once. Once one node has answered that it has the image,
 	// the others have sourcesWait to say so too.
 	sourcesMax  = 4
@@ -81,7 +84,7 @@ func offerOf(i runtime.Image) offer {
 func find(ctx context.Context, cluster Cluster, peers []Peer, name string) []offer {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	return askAll(ctx, cluster, peers, name, func(found int) {
+	return askAll(ctx, cluster, peers, name, searchedAtOnce, func(found int) {
 		if found == 1 {
 			time.AfterFunc(sourcesWait, stop)
 		}
@@ -93,11 +96,11 @@ func find(ctx context.Context, cluster Cluster, peers []Peer, name string) []off
 
 // askAll asks every peer for an image until ctx ends. It calls found, if that is not nil, with the number of answers
 // after each node that has the image.
-func askAll(ctx context.Context, cluster Cluster, peers []Peer, name string, found func(int)) []offer {
+func askAll(ctx context.Context, cluster Cluster, peers []Peer, name string, atOnce int, found func(int)) []offer {
 	var mu sync.Mutex
 	var offers []offer
 	// A node that fails is not a source. The offers are in the order of their arrival, so the fastest node is first.
-	fanout.Query(ctx, peers, fanout.Limits{Concurrent: askedAtOnce}, func(ctx context.Context, p Peer) (offer, error) {
+	fanout.Query(ctx, peers, fanout.Limits{Concurrent: atOnce}, func(ctx context.Context, p Peer) (offer, error) {
 		if err := ctx.Err(); err != nil {
 			return offer{}, err
 		}

@@ -90,6 +90,7 @@ func (e *Exchange) ensureImage(ctx context.Context, ref, auth string) (runtime.I
 		return e.Runtime.EnsureImage(ctx, ref, auth)
 	}
 	near, far := inOrder(cluster.Peers())
+	all := append(near, far...)
 	var peerErr error // why nodes that have the image did not send it
 	if _, isID := runtime.ImageID(ref); isID || runtime.Pinned(ref) {
 		if have, err := e.Runtime.Image(ctx, ref); err == nil {
@@ -101,7 +102,7 @@ func (e *Exchange) ensureImage(ctx context.Context, ref, auth string) (runtime.I
 		}
 		peerErr = err
 	} else {
-		far = append(near, far...)
+		far = all
 	}
 	image, err := e.Runtime.EnsureImage(runtime.InHurry(ctx), ref, auth)
 	if err == nil || !errdefs.IsNotFound(err) || ctx.Err() != nil {
@@ -120,7 +121,7 @@ func (e *Exchange) ensureImage(ctx context.Context, ref, auth string) (runtime.I
 		}
 	}
 	if peerErr == nil || errdefs.IsNotFound(peerErr) {
-		if holder, found := awaitHolder(ctx, cluster, near, ref); found {
+		if holder, found := awaitHolder(ctx, cluster, all[:min(len(all), awaitedMax)], ref); found {
 			return e.fetchOnce(ctx, cluster, []Peer{holder}, ref)
 		}
 		return runtime.Image{}, fmt.Errorf("%w, and no other node has it", err)

@@ -70,7 +70,7 @@ func (e *Exchange) copies(ctx context.Context, ref string) ([]offer, error) {
 		bounded, cancel := context.WithTimeout(ctx, pinPeersTimeout)
 		defer cancel()
 		near, far := inOrder(cluster.Peers())
-		copies = append(copies, askAll(bounded, cluster, append(near, far...), name, nil)...)
+		copies = append(copies, askAll(bounded, cluster, append(near, far...), name, askedAtOnce, nil)...)
 	}
 	return copies, ctx.Err()
 }

@@ -33,7 +33,7 @@ func (e *Exchange) Resolve(ctx context.Context, ref, auth string) (registry.Dist
 	}
 	var offers []offer
 	if cluster != nil {
-		offers = askAll(ctx, cluster, cluster.Peers(), name, nil)
+		offers = askAll(ctx, cluster, cluster.Peers(), name, askedAtOnce, nil)
 	}
 	offers, missing := choose(name, offers)
 	switch {
