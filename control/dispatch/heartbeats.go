@@ -276,6 +276,8 @@ const (
 	Rebooted
 	// Reachable means that the node has just answered another node.
 	Reachable
+	// Overloaded means that the other nodes have not given the node up, and that daemons wait long for a CPU.
+	Overloaded
 	// Left means that the node has announced that it leaves the swarm.
 	Left
 )
@@ -288,6 +290,8 @@ const (
 	// graceReachable is how many additional heartbeats a silent node may miss if it still answers other nodes. It may
 	// lack processor time, or may not be able to open another connection.
 	graceReachable = 12
+	// graceOverloaded is the same during an overload, which the replacement of the node's tasks would prolong.
+	graceOverloaded = 60
 	// graceRestarting is the same for a node of which only the machine answers. A restart takes some seconds on a busy
 	// machine, and the tasks go on meanwhile. They would be replaced if the node were declared down.
 	graceRestarting = 7
@@ -306,6 +310,8 @@ const (
 // of it; many is set if it has reported to this leader and more than half of the nodes are silent.
 func extraHeartbeats(said Liveness, many bool) int {
 	switch {
+	case said == Overloaded:
+		return graceOverloaded
 	case said == Reachable:
 		return graceReachable
 	case said == Restarting, said == Rebooted: // one lost packet must not shorten the time for a restart

@@ -78,6 +78,7 @@ func TestDeathNeedsEvidence(t *testing.T) {
 		{"one that the others have not given up", 5, 1, Suspected, 0, 5 * time.Second, 5500 * time.Millisecond},
 		{"most of them at once", 5, 3, Unreachable, 0, 6 * time.Second, 6500 * time.Millisecond},
 		{"half of them at once", 4, 2, Unreachable, 0, 3 * time.Second, 3500 * time.Millisecond},
+		{"one during an overload", 5, 1, Overloaded, 0, 63 * time.Second, 63500 * time.Millisecond},
 		{"all, who answer", 5, 5, Reachable, 0, 15 * time.Second, 15500 * time.Millisecond},
 		{"the only other node", 1, 1, Unreachable, 0, 3 * time.Second, 3500 * time.Millisecond},
 		{"a manager that stood still for half a second", 5, 1, Unreachable, 500 * time.Millisecond,
@@ -95,7 +96,7 @@ func TestDeathNeedsEvidence(t *testing.T) {
 			const step = 250 * time.Millisecond
 			down := 0
 			p, began, last := newHeartbeats(), time.Unix(1000, 0), 10*time.Second
-			for at := time.Duration(0); at < time.Minute; at += step {
+			for at := time.Duration(0); at < 2*time.Minute; at += step {
 				if at == last+time.Second && tt.stalls > 0 {
 					at += tt.stalls
 					p.extendDeadlines(tt.stalls, began.Add(at), time.Second)

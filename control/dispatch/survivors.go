@@ -80,7 +80,7 @@ func planSurvivors(view *store.View, liveness func(nodeID string) Liveness, befo
 	return ops, silent
 }
 
-func (l Liveness) tasksMayRun() bool { return l == Restarting || l == Reachable }
+func (l Liveness) tasksMayRun() bool { return l == Restarting || l == Reachable || l == Overloaded }
 
 // hasStarted reports whether a task may be running. A starting task can be ready before its node has reported that.
 func hasStarted(t *api.Task) bool {

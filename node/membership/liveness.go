@@ -66,6 +66,8 @@ func (p *Membership) Liveness(nodeID string) dispatch.Liveness {
 	switch {
 	case state == gossip.Left:
 		return dispatch.Left
+	case state == gossip.Alive && p.gossip.IsOverloaded(): // pings are late, but gossip still detects a failed machine
+		return dispatch.Overloaded
 	case time.Since(last.Pinged) < answerValidity:
 		return dispatch.Reachable
 	case time.Since(last.Machine) < machineValidity && last.Empty:

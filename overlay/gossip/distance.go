@@ -8,15 +8,16 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
 )
 
 // memberlist has one probe timeout for all members, and its configuration must not change while it runs. However, it
-// repeats a late UDP probe over a stream, and suspects the member only after that stream has failed. For a distant
-// member, this file provides a stream whose timeout follows the member's round-trip time. The probe is sent as a
-// ProtocolPull request, because a TLS handshake for each probe would be slow and expensive.
+// repeats a late UDP probe over a stream, and suspects the member only after that stream has failed. This file provides
+// a stream whose timeout follows the measured delays. While it waits, memberlist sends no further probe. The probe is
+// sent as a ProtocolPull request, because a TLS handshake for each probe would add to the load that delays it.
 
 const (
 	// probeTag marks the members that support kindProbe.
@@ -26,9 +27,9 @@ const (
 	// streamRoundTrips is how long a probe takes on a new stream, with a margin. probeRoundTrips is the additional time
 	// for a distant member, which also covers retransmissions.
 	streamRoundTrips, probeRoundTrips = 4, 6
-	// synTimeout is when Linux repeats a SYN packet. A longer measurement shows packet loss instead of distance.
-	synTimeout = time.Second
-	// samplesKept is the number of measurements per address. The shortest counts, because load only adds time.
+	// roundTripMax bounds a measurement.
+	roundTripMax = 3 * time.Second
+	// samplesKept is the number of measurements per address.
 	samplesKept = 3
 )
 
@@ -39,7 +40,7 @@ type roundTrips struct {
 }
 
 func (r *roundTrips) add(addr string, took time.Duration) {
-	if took >= synTimeout {
+	if took >= roundTripMax {
 		return
 	}
 	r.mu.Lock()
@@ -51,7 +52,7 @@ func (r *roundTrips) add(addr string, took time.Duration) {
 	r.samples[addr] = samples[max(0, len(samples)-samplesKept):]
 }
 
-// to returns the round-trip time to an address, or 0 if it is unknown.
+// to returns the round-trip time to an address, or 0 if it is unknown. Load only adds time, so the shortest counts.
 func (r *roundTrips) to(addr string) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -59,6 +60,13 @@ func (r *roundTrips) to(addr string) time.Duration {
 		return 0
 	}
 	return slices.Min(r.samples[addr])
+}
+
+// longest is like to, but follows a longer path or a full queue after one measurement.
+func (r *roundTrips) longest(addr string) time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Max(append([]time.Duration{0}, r.samples[addr]...))
 }
 
 // AckPayload implements memberlist.PingDelegate.
@@ -84,24 +92,9 @@ func (t probingTransport) DialAddressTimeout(to memberlist.Address, timeout time
 	if !supported || timeout >= g.pace.StreamTimeout {
 		return t.transport.DialAddressTimeout(to, timeout)
 	}
-	if roundTrip := t.roundTrips.to(to.Addr); streamRoundTrips*roundTrip > g.pace.ProbeInterval-g.pace.ProbeTimeout {
-		own, other := net.Pipe()
-		go g.forwardProbe(own, to, timeout+probeRoundTrips*roundTrip)
-		return withoutDeadline{other}, nil
-	}
-	go t.measure(to.Addr)
-	return t.transport.DialAddressTimeout(to, timeout)
-}
-
-// measure updates the round-trip time after a late probe, because the member's path may have become longer.
-func (t *transport) measure(addr string) {
-	ctx, cancel := context.WithTimeout(t.ctx, samplesKept*synTimeout)
-	defer cancel()
-	for range samplesKept {
-		if t.knock(ctx, addr) != nil {
-			return
-		}
-	}
+	own, other := net.Pipe()
+	go g.forwardProbe(own, to)
+	return withoutDeadline{other}, nil
 }
 
 // connect opens a TCP connection, and records the duration as a round-trip time.
@@ -121,23 +114,57 @@ func (withoutDeadline) SetDeadline(time.Time) error { return nil }
 
 // forwardProbe sends the probe that memberlist writes to the pipe, and writes the response to the pipe. After an error,
 // it only closes the pipe, which memberlist logs as a failed probe.
-func (g *Gossip) forwardProbe(pipe net.Conn, to memberlist.Address, timeout time.Duration) {
+func (g *Gossip) forwardProbe(pipe net.Conn, to memberlist.Address) {
 	defer pipe.Close()
 	probe := make([]byte, probeBytesMax)
 	n, err := pipe.Read(probe) // memberlist writes a message in one call
 	if err != nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(g.ctx, timeout)
+	done := make(chan struct{})
+	go func() { // it outlasts the timeout, because a late response is a measurement
+		defer close(done)
+		if response := g.sendProbe(to, probe[:n]); response != nil {
+			_, _ = pipe.Write(response) // fails after the timeout, or if memberlist rejects the response
+		}
+	}()
+	timeout := g.pace.ProbeInterval - g.pace.ProbeTimeout
+	if roundTrip := g.net.roundTrips.longest(to.Addr); streamRoundTrips*roundTrip > timeout {
+		if g.awaitOnTime(done, 2*roundTrip) {
+			return
+		}
+		timeout += (probeRoundTrips - 2) * roundTrip
+	}
+	// The member's kernel accepts a connection even while its daemon waits for a CPU.
+	var accepted atomic.Bool
+	go func() {
+		ctx, cancel := context.WithTimeout(g.ctx, roundTripMax)
+		defer cancel()
+		accepted.Store(g.net.knock(ctx, to.Addr) == nil)
+	}()
+	if !g.awaitOnTime(done, timeout) && accepted.Load() {
+		g.awaitOnTime(done, g.net.delays.stretch(busyIntervals*g.pace.ProbeInterval))
+	}
+}
+
+// busyIntervals is the number of probe intervals for which a busy member may be late in an otherwise healthy cluster.
+const busyIntervals = 4
+
+// sendProbe returns the member's response, or nil.
+func (g *Gossip) sendProbe(to memberlist.Address, probe []byte) []byte {
+	ctx, cancel := context.WithTimeout(g.ctx, g.pace.StreamTimeout+stretchMax)
 	defer cancel()
 	began := time.Now()
-	kind, response, err := g.peers.call(ctx, to.Name, to.Addr, kindProbe, probe[:n])
+	kind, response, err := g.peers.call(ctx, to.Name, to.Addr, kindProbe, probe)
 	if err != nil || kind != kindProbed {
-		go g.net.measure(to.Addr)
-		return
+		return nil
 	}
-	g.net.roundTrips.add(to.Addr, time.Since(began))
-	_, _ = pipe.Write(response) // fails if memberlist rejects the response
+	took, roundTrip := time.Since(began), g.net.roundTrips.longest(to.Addr)
+	if took < roundTrip {
+		g.net.roundTrips.add(to.Addr, took)
+	}
+	g.net.delays.add(took - streamRoundTrips*roundTrip)
+	return response
 }
 
 // answerProbe passes a probe to memberlist, and sends memberlist's response.

@@ -40,7 +40,6 @@ func wanCluster(t *testing.T, roundTrip time.Duration, sites ...byte) (*cluster,
 	w.change(func() { w.roundTrip, w.loss = roundTrip, 0.01 }) // the nodes must notice the change
 	time.Sleep(20 * time.Second)
 	v.refuted.Store(0)
-	v.failed.Store(0)
 	return c, w, v
 }
 
@@ -62,6 +61,25 @@ func TestDistanceIsNotFailure(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestOverloadIsNotFailure(t *testing.T) {
+	runVirtual(t, "8 nodes", func(t *testing.T) {
+		c, w, v := wanCluster(t, 0, bytes.Repeat([]byte{1}, 8)...)
+		for _, overload := range []time.Duration{300 * time.Millisecond, time.Second, 2 * time.Second} {
+			w.change(func() { w.overload = overload })
+			time.Sleep(20 * time.Second)
+			if failed := v.failed.Load(); failed > 0 {
+				t.Fatalf("delays of up to %s have caused %d false failures", overload, failed)
+			}
+		}
+		w.change(func() { w.overload = 0 })
+		time.Sleep(20 * time.Second)
+		w.change(func() { w.offline = c.nodes[0].ip })
+		eventually(t, 5*time.Second, "a real failure is detected", func() bool {
+			return c.nodes[1].sees("node0") == Failed
+		})
+	})
 }
 
 func TestOutageIsDetectedAtAnyDistance(t *testing.T) {

@@ -164,7 +164,7 @@ func (g *Gossip) open() error {
 	if g.net, err = newTransport(&g.cfg, g.admission, g.serve); err != nil {
 		return err
 	}
-	g.peers = newPeers(g.net, g.pace.StreamTimeout)
+	g.peers = newPeers(g.net)
 	g.serf.config = g.serfConfig()
 	// Serf blocks on a full event channel while it holds its locks. So the reader starts before Serf, ends after it,
 	// and takes none of Serf's locks.

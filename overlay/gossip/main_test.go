@@ -187,8 +187,12 @@ func (s testSockets) Dial(ctx context.Context, network, addr string) (net.Conn, 
 	}
 	tc := &testConn{c, s.own, to.Addr()}
 	s.net.mu.Lock()
+	defer s.net.mu.Unlock()
+	if s.net.side[s.own] != s.net.side[to.Addr()] { // the partition began during the connection attempt
+		c.Close()
+		return nil, fmt.Errorf("no route to %s", addr)
+	}
 	s.net.conns[tc] = struct{}{}
-	s.net.mu.Unlock()
 	return tc, nil
 }
 

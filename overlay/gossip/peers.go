@@ -12,8 +12,7 @@ import (
 // peers keeps idle ProtocolPull streams, so that a request to a member that was
 // asked before costs no handshake.
 type peers struct {
-	net     *transport
-	timeout time.Duration
+	net *transport
 
 	mu     sync.Mutex
 	idle   map[string]net.Conn // by node, at most one each
@@ -24,8 +23,8 @@ type peers struct {
 // idleMax bounds the idle streams kept. It is enough for the relays and the group of a node in the largest cluster.
 const idleMax = 256
 
-func newPeers(t *transport, timeout time.Duration) *peers {
-	return &peers{net: t, timeout: timeout, idle: map[string]net.Conn{}}
+func newPeers(t *transport) *peers {
+	return &peers{net: t, idle: map[string]net.Conn{}}
 }
 
 // call sends one request to a node and reads its answer.
@@ -55,7 +54,7 @@ func (p *peers) call(ctx context.Context, node, addr string, kind byte, body []b
 func (p *peers) exchange(ctx context.Context, conn net.Conn, kind byte, body []byte) (byte, []byte, error) {
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
-	if err := conn.SetDeadline(deadline(ctx, p.timeout)); err != nil {
+	if err := conn.SetDeadline(deadline(ctx, p.net.streamTimeout())); err != nil {
 		return 0, nil, err
 	}
 	if err := ctx.Err(); err != nil {

@@ -39,7 +39,7 @@ func TestRespondingSuspectStaysUp(t *testing.T) {
 	addr := other.cfg.Bind.String()
 	check := func() {
 		for range samplesKept { // a distant member has long timeouts, which a busy test machine meets
-			own.net.roundTrips.add(addr, synTimeout-1)
+			own.net.roundTrips.add(addr, time.Second-1)
 		}
 		own.checkSuspect("node1", addr)
 	}

@@ -37,6 +37,7 @@ type transport struct {
 	server    *tls.Config
 
 	roundTrips roundTrips
+	delays     delays
 
 	packetCh chan *memberlist.Packet
 	streamCh chan net.Conn
@@ -248,7 +249,7 @@ type Admitter interface{ Admit(nodeID string) error }
 // handshake performs the server's TLS handshake and passes the stream on.
 func (t *transport) handshake(raw net.Conn) {
 	defer t.wg.Done()
-	ctx, cancel := context.WithTimeout(t.ctx, t.cfg.Profile.StreamTimeout)
+	ctx, cancel := context.WithTimeout(t.ctx, t.streamTimeout())
 	defer cancel()
 	conn := tls.Server(raw, t.server)
 	err := conn.HandshakeContext(ctx)

@@ -18,7 +18,9 @@ type wan struct {
 	loss      float64
 	rng       *rand.Rand
 	offline   netip.Addr
-	hosts     map[string]*wanHost
+	// overload is the longest time for which data waits for its daemon. The kernel still accepts connections.
+	overload time.Duration
+	hosts    map[string]*wanHost
 }
 
 func (w *wan) change(f func()) {
@@ -37,6 +39,13 @@ func (w *wan) transit(from, to *wanHost) (delay time.Duration, lost bool) {
 		return 100 * time.Microsecond, lost
 	}
 	return time.Duration(float64(w.roundTrip) * (0.45 + w.rng.Float64()/10)), lost || w.rng.Float64() < w.loss
+}
+
+// delivery is transit for data that a daemon must read.
+func (w *wan) delivery(from, to *wanHost) (delay time.Duration, lost bool) {
+	delay, lost = w.transit(from, to)
+	w.change(func() { delay += time.Duration(w.rng.Float64() * float64(w.overload)) })
+	return delay, lost
 }
 
 // wanHost is the Sockets, the listener and the UDP socket of one node.
@@ -93,7 +102,7 @@ func (h *wanHost) ReadFrom(b []byte) (int, net.Addr, error) {
 
 func (h *wanHost) WriteTo(b []byte, addr net.Addr) (int, error) {
 	to, p := h.wan.host(addr.String()), wanPacket{data: slices.Clone(b), from: h.Addr()}
-	if delay, lost := h.wan.transit(h, to); !lost {
+	if delay, lost := h.wan.delivery(h, to); !lost {
 		time.AfterFunc(delay, func() {
 			select {
 			case to.packets <- p:
@@ -144,7 +153,7 @@ func (h *wanHost) forward(to *wanHost, in, out net.Conn) {
 		}
 	}()
 	for s := range segments {
-		delay, lost := h.wan.transit(h, to)
+		delay, lost := h.wan.delivery(h, to)
 		for retry := 2*delay + 200*time.Millisecond; lost && h.open.Err() == nil; retry *= 2 {
 			s.sent = s.sent.Add(retry)
 			time.Sleep(time.Until(s.sent))

@@ -1,0 +1,68 @@
+package gossip
+
+import (
+	"sync"
+	"time"
+)
+
+const (
+	// delayHalfLife is how fast a node forgets a delay.
+	delayHalfLife = 10 * time.Second
+	// A timeout grows by delayFactor times the recent delay, up to stretchMax.
+	delayFactor, stretchMax = 4, 15 * time.Second
+)
+
+// delays is the longest recent time for which this process or another member has waited for a CPU. Timeouts grow with
+// it, because a request that is abandoned and repeated adds to the load.
+type delays struct {
+	mu      sync.Mutex
+	longest time.Duration
+	since   time.Time
+}
+
+func (d *delays) add(delay time.Duration) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if delay > d.recent() {
+		d.longest, d.since = min(delay, stretchMax/delayFactor), time.Now()
+	}
+}
+
+// recent requires mu.
+func (d *delays) recent() time.Duration {
+	return d.longest >> uint64(time.Since(d.since)/delayHalfLife)
+}
+
+// stretch returns the current value of a timeout.
+func (d *delays) stretch(timeout time.Duration) time.Duration {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return timeout + delayFactor*d.recent()
+}
+
+// awaitOnTime reports whether done is closed within a timeout. The time for which this process is late does not count.
+func (g *Gossip) awaitOnTime(done <-chan struct{}, timeout time.Duration) bool {
+	const steps = 4
+	for range steps {
+		due := time.Now().Add(timeout / steps)
+		select {
+		case <-done:
+			return true
+		case <-g.ctx.Done():
+			return false
+		case <-time.After(timeout / steps):
+			g.net.delays.add(time.Since(due))
+		}
+	}
+	return false
+}
+
+// streamTimeout returns the current time limit for a connection attempt, or for a request with its response.
+func (t *transport) streamTimeout() time.Duration {
+	return t.delays.stretch(t.cfg.Profile.StreamTimeout)
+}
+
+// IsOverloaded reports whether this process or a member has recently been later than a probe's timeout.
+func (g *Gossip) IsOverloaded() bool {
+	return g.net.delays.stretch(0) > delayFactor*g.pace.ProbeInterval
+}
