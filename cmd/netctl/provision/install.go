@@ -10,6 +10,7 @@ import (
 	"github.com/docker/docker/api/types/swarm"
 
 	"shoal/cmd/netctl/client"
+	"shoal/control/api"
 	"shoal/control/api/labels"
 )
 
@@ -248,6 +249,11 @@ func (in *installer) apply(ctx context.Context) (Installed, error) {
 	if len(c.nodes)-len(c.tunnels.Nodes) > 1 && slices.ContainsFunc(in.plan, isPublic) {
 		in.printf("WARNING: the nodes use public addresses: create overlay networks with --opt encrypted")
 	}
+	for _, n := range c.nodes {
+		if err := checkReady(n); err != nil {
+			in.printf("WARNING: %v: see netctl status", err)
+		}
+	}
 	result.Nodes, result.Managers = len(c.nodes), len(c.managerAddrs())
 	return result, nil
 }
@@ -291,7 +297,8 @@ func (in *installer) initOrJoin(ctx context.Context, p placement) error {
 	const listen = "0.0.0.0:" + controlPort
 	if in.Cluster == nil {
 		in.printf("%s: creating the cluster at %s", p, p.addr)
-		request := swarm.InitRequest{ListenAddr: listen, AdvertiseAddr: p.advertise}
+		request := swarm.InitRequest{ListenAddr: listen, AdvertiseAddr: p.advertise,
+			DefaultAddrPool: addressPool(in.servers), SubnetSize: api.DefaultSubnetSize}
 		request.Spec.Labels = map[string]string{labels.DefaultVolume: labels.VolumeStay}
 		in.Cluster = &p.Daemon
 		_, err := p.Docker.SwarmInit(ctx, request)
