@@ -96,7 +96,15 @@ func message(raw []byte) string {
 
 // form joins the hosts to one cluster: h1 creates it, then the other managers join one by one, while the workers join
 // concurrently.
-func (l *Lab) form(ctx context.Context) error {
+func (l *Lab) form(ctx context.Context) error { return l.formWith(ctx, concurrentJoins) }
+
+// concurrentJoins keeps a large lab from starving its managers, which share the CPUs with all joining nodes.
+const concurrentJoins = 8
+
+// FormInOrder joins the hosts of a lab with NoCluster to one cluster, one at a time.
+func (l *Lab) FormInOrder(ctx context.Context) error { return l.formWith(ctx, 1) }
+
+func (l *Lab) formWith(ctx context.Context, concurrent int) error {
 	ctx, cancel := context.WithTimeout(ctx, l.cfg.Timeout)
 	defer cancel()
 	hosts := l.Hosts()
@@ -111,6 +119,7 @@ func (l *Lab) form(ctx context.Context) error {
 		return err
 	}
 	workers, wctx := errgroup.WithContext(ctx)
+	workers.SetLimit(concurrent)
 	for _, h := range hosts[1:] {
 		if h.Manager() {
 			if err := h.join(ctx, first, cluster.JoinTokens.Manager); err != nil {
