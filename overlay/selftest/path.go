@@ -75,9 +75,10 @@ const comparedPairs, controlsMin = 24, 10
 func losesOnly(suspect net.Conn, size int, control net.Conn, tries []time.Duration) bool {
 	suspectNonce, controlNonce := rand.Uint64()&^answerBit, rand.Uint64()&^answerBit
 	for range comparedPairs {
-		// A message that cannot be sent is a lost message.
-		_, _ = suspect.Write(question(suspectNonce, size))
-		_, _ = control.Write(question(controlNonce, 0))
+		_, _ = suspect.Write(question(suspectNonce, size)) // a message that cannot be sent counts as lost
+		if _, err := control.Write(question(controlNonce, 0)); err != nil {
+			_, _ = control.Write(question(controlNonce, 0)) // the error was the ICMP response to the previous message
+		}
 	}
 	until := time.Now().Add(tries[len(tries)-1])
 	var mu sync.Mutex
