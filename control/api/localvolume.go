@@ -15,7 +15,7 @@ import (
 // LocalVolumeVersion is the ProtocolVersion since which nodes report their volumes, and managers bind tasks to them.
 const LocalVolumeVersion = 4
 
-// LastingClaimVersion is the ProtocolVersion since which a leader keeps the claims of a service without the policy stay.
+// LastingClaimVersion is the ProtocolVersion since which a service without the policy stay keeps its claims.
 const LastingClaimVersion = 5
 
 // VolumeInventory lists the named volumes of a node.

@@ -17,7 +17,7 @@ type Answers struct {
 	// Machine is when its machine accepted or refused a connection although nobody answered a ping: shoald restarts, or
 	// lacks processor time. The node's tasks may run.
 	Machine time.Time
-	// Empty is set if the machine did not respond on the overlay at that time. It has rebooted, or it is another machine.
+	// Empty is set if the machine did not respond on the overlay at that time. It was rebooted or replaced.
 	Empty bool
 }
 

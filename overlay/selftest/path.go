@@ -99,7 +99,9 @@ func losesOnly(suspect net.Conn, size int, control net.Conn, tries []time.Durati
 
 // nextAnswer returns the nonce of the next response. ok is false after the deadline.
 func nextAnswer(c net.Conn, deadline time.Time) (nonce uint64, ok bool) {
-	c.SetReadDeadline(deadline)
+	if c.SetReadDeadline(deadline) != nil {
+		return 0, false
+	}
 	b := make([]byte, headerBytes)
 	for {
 		n, err := c.Read(b)
