@@ -69,7 +69,7 @@ func (c *compiler) taskBalancers() (out []lb.Desired) {
 // untracked reports whether the task's namespace does without connection tracking. Ports of the routing mesh other than
 // TCP need it: a task has no socket for each of their clients, and their packets may come in fragments.
 func (c *compiler) untracked(l Local) bool {
-	if !c.in.Self.Untracked || c.in.Self.RequiresSNAT || l.Tracked || MayRoute(l.Task) {
+	if !c.in.Self.Untracked || c.in.Self.RequiresSNAT || l.Tracked || l.SelfManaged || MayRoute(l.Task) {
 		return false
 	}
 	onIngress := func(a swarm.NetworkAttachment) bool {

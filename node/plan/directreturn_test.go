@@ -59,6 +59,7 @@ func TestWhoIsTracked(t *testing.T) {
 		"an older kernel": {func(in *Input) { in.Self.Untracked = false }, true},
 		"no eBPF":         {func(in *Input) { in.Self.TrackedReturnPath = true }, true},
 		"tracked before":  {func(in *Input) { in.Local[0].Tracked = true }, true},
+		"a sidecar":       {func(in *Input) { in.Local[0].SelfManaged = true }, true},
 		"published UDP":   {func(in *Input) { in.Services[0].Endpoint.Ports[0].Protocol = network.UDP }, true},
 		"UDP in host mode": {func(in *Input) {
 			in.Local[0].Task.Ports = []swarm.PortConfig{
