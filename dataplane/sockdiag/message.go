@@ -123,7 +123,7 @@ func parse(r request, b []byte) Socket {
 		listens: a.State == unix.BPF_TCP_LISTEN, Fresh: a.State == unix.BPF_TCP_SYN_RECV,
 	}
 	if s.listens {
-		s.backlogRoom = int(a.SendQueue) - int(a.ReceiveQueue)
+		s.backlogRoom = max(int(a.SendQueue), 1) - int(a.ReceiveQueue) // a backlog of 0 still admits one connection
 	}
 	attributes, err := netlink.NewAttributeDecoder(b[unsafe.Sizeof(a):])
 	if err != nil {
