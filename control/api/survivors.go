@@ -25,8 +25,8 @@ func (n *Node) MayRunTasks() bool {
 		n.Status.Message != MessageLeft
 }
 
-// Succeeds reports whether n is ready, and has joined later than another node with the same host name or address.
-func (n *Node) Succeeds(old *Node) bool {
+// Supersedes reports whether n is ready, and has joined later than another node with the same host name or address.
+func (n *Node) Supersedes(old *Node) bool {
 	return n.Status.State == swarm.NodeStateReady && n.CreatedAt.After(old.CreatedAt) &&
 		(n.Description.Hostname == old.Description.Hostname || n.Status.Addr != "" && n.Status.Addr == old.Status.Addr)
 }

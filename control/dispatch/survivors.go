@@ -64,7 +64,8 @@ func planSurvivors(view *store.View, liveness func(nodeID string) Liveness, befo
 		}
 		var survivors []string
 		if n.Status.Message == messageNoHeartbeat && slices.ContainsFunc(view.TasksByNode(n.ID), hasStarted) {
-			if silent[n.ID] = before[n.ID] + 1; liveness(n.ID).tasksMayRun() {
+			silent[n.ID] = before[n.ID] + 1
+			if liveness(n.ID).tasksMayRun() {
 				silent[n.ID] = 0
 			}
 			if silent[n.ID] == 0 || len(n.Survivors) > 0 && silent[n.ID] < silentChecksMax {

@@ -22,8 +22,8 @@ type reconciler struct {
 	sched *scheduler.Scheduler
 
 	queue queue
-	// globals holds the services with constraints or a task on each node: a change of any node may concern them.
-	globals map[string]bool
+	// nodeSensitive holds the global and the constrained services, which a change of any node may affect.
+	nodeSensitive map[string]bool
 	// dependents holds the services that wait for others, by their ids, with the names that those may have.
 	dependents map[string][]string
 	// arrivals holds the nodes that are getting their share of the running tasks, by their ids.
@@ -44,9 +44,10 @@ func newReconciler(c Config, changes <-chan store.Batch) *reconciler {
 	s := &reconciler{
 		Config: c, changes: changes, view: v,
 		alloc: alloc.Load(v), sched: scheduler.Load(v),
-		queue:   queue{positions: map[api.Key]uint64{}, wake: map[api.Key]time.Time{}},
-		globals: map[string]bool{}, dependents: map[string][]string{}, loggedErrors: map[api.Key]string{},
-		arrivals: map[string]*arrival{},
+		queue:         queue{positions: map[api.Key]uint64{}, wake: map[api.Key]time.Time{}},
+		nodeSensitive: map[string]bool{}, dependents: map[string][]string{},
+		loggedErrors: map[api.Key]string{},
+		arrivals:     map[string]*arrival{},
 	}
 	s.sched.PortTaken = s.alloc.PortTaken
 	for _, p := range planners {

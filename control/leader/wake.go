@@ -58,9 +58,9 @@ func (s *reconciler) wakeServices(c store.Change) {
 	case *api.Service:
 		s.queue.add(api.KeyOf(o))
 		s.wakeDependents(o.Spec.Name)
-		delete(s.globals, o.ID)
+		delete(s.nodeSensitive, o.ID)
 		if c.New != nil && (o.PerNode() || len(orchestrate.Constraints(&o.Spec.TaskTemplate)) > 0) {
-			s.globals[o.ID] = true
+			s.nodeSensitive[o.ID] = true
 		}
 	case *api.Task:
 		s.taskChanged(c)
@@ -84,7 +84,7 @@ func (s *reconciler) nodeChanged(c store.Change) {
 	for _, t := range s.Store.View().TasksByNode(cmp.Or(before, after).ID) {
 		s.addService(t.ServiceID)
 	}
-	for serviceID := range s.globals {
+	for serviceID := range s.nodeSensitive {
 		s.addService(serviceID)
 	}
 }

@@ -89,7 +89,7 @@ func (f *Findings) leadsTwoManagers(n *api.Node, nodes func() []*api.Node) bool 
 func (f *Findings) down(n *api.Node, nodes func() []*api.Node) Problem {
 	p := Problem{Code: problem.NodeDown, Since: n.DownSince, Reason: n.Status.Message}
 	f.ReadsNodes = nodes != nil
-	if f.ReadsNodes && slices.ContainsFunc(nodes(), func(other *api.Node) bool { return other.Succeeds(n) }) {
+	if f.ReadsNodes && slices.ContainsFunc(nodes(), func(other *api.Node) bool { return other.Supersedes(n) }) {
 		p.Reason = "a newer node has the same host name or address, and the old node has the ID " + n.ID
 		if n.ManagerStatus != nil {
 			p.Reason += ". No new manager can use its address until it is demoted"

@@ -70,7 +70,7 @@ func (p *Membership) Liveness(nodeID string) dispatch.Liveness {
 		return dispatch.Overloaded
 	case time.Since(last.Pinged) < answerValidity:
 		return dispatch.Reachable
-	case time.Since(last.Machine) < machineValidity && last.Empty:
+	case time.Since(last.Machine) < machineValidity && last.NoOverlay:
 		return dispatch.Rebooted
 	case time.Since(last.Machine) < machineValidity:
 		return dispatch.Restarting

@@ -28,7 +28,7 @@ func (d *delays) add(delay time.Duration) {
 	}
 }
 
-// recent requires mu.
+// recent returns the longest delay, halved for each half-life since then. The caller holds mu.
 func (d *delays) recent() time.Duration {
 	return d.longest >> uint64(time.Since(d.since)/delayHalfLife)
 }
@@ -62,7 +62,7 @@ func (t *transport) streamTimeout() time.Duration {
 	return t.delays.stretch(t.cfg.Profile.StreamTimeout)
 }
 
-// IsOverloaded reports whether this process or a member has recently been later than a probe's timeout.
+// IsOverloaded reports whether this process or a member was recently delayed by more than a probe interval.
 func (g *Gossip) IsOverloaded() bool {
 	return g.net.delays.stretch(0) > delayFactor*g.pace.ProbeInterval
 }

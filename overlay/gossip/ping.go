@@ -17,8 +17,8 @@ type Answers struct {
 	// Machine is when its machine accepted or refused a connection although nobody answered a ping: shoald restarts, or
 	// lacks processor time. The node's tasks may run.
 	Machine time.Time
-	// Empty is set if the machine did not respond on the overlay at that time. It was rebooted or replaced.
-	Empty bool
+	// NoOverlay is set if the machine did not respond on the overlay at that time. It was rebooted or replaced.
+	NoOverlay bool
 }
 
 // pingState holds a node's last answers, and whether a ping is under way.
@@ -73,7 +73,7 @@ func (g *Gossip) ping(nodeID string, to netip.AddrPort, a *pingState) {
 		_, err = s.Memberlist().Ping(nodeID, net.UDPAddrFromAddrPort(to))
 	}
 	machine := err != nil && !g.hasLeft(nodeID) && g.hasKernel(to)
-	empty := machine && g.lacksOverlay(nodeID, to)
+	noOverlay := machine && g.lacksOverlay(nodeID, to)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	a.asking = false
@@ -81,7 +81,7 @@ func (g *Gossip) ping(nodeID string, to netip.AddrPort, a *pingState) {
 	case err == nil:
 		a.last.Pinged = time.Now()
 	case machine:
-		a.last.Machine, a.last.Empty = time.Now(), empty
+		a.last.Machine, a.last.NoOverlay = time.Now(), noOverlay
 	}
 }
 

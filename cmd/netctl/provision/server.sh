@@ -149,7 +149,7 @@ step_prune() {
 }
 
 # logged runs a package manager, which must not notice if the connection breaks. On a new server, cloud-init or
-# unattended-upgrades often holds apt's locks for minutes. The output says so.
+# unattended-upgrades often holds apt's locks for minutes. It prints only while it waits.
 logged() {
 	local end=$((SECONDS + 600))
 	until "$@" </dev/null >$cache/log 2>&1 9>&-; do

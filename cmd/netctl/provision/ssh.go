@@ -198,7 +198,7 @@ func (s *server) run(ctx context.Context, step ...string) (string, error) {
 	return s.feed(ctx, http.NoBody, step...)
 }
 
-// runPackageManager is run for a step that prints only while it waits for the package manager's lock.
+// runPackageManager runs a step of server.sh that calls apt or dnf. Any output means that the step waits for a lock.
 func (s *server) runPackageManager(ctx context.Context, step ...string) error {
 	command, stdin := s.invocation(step)
 	return s.execute(ctx, strings.NewReader(stdin), onWrite(sync.OnceFunc(func() {

@@ -19,7 +19,6 @@ import (
 type View interface {
 	orchestrate.View
 	Services() []*api.Service
-	TasksByNode(nodeID string) []*api.Task
 	BindingsByNode(nodeID string) []*api.VolumeBinding
 	BindingsByService(name string) []*api.VolumeBinding
 	Moves(volume string) []*api.VolumeMove
@@ -90,11 +89,11 @@ func Ref(v View, volume, nodeID string) string {
 	return name
 }
 
-// rejoinedAs returns the node as which the machine of a node that is down has joined again with its volume, or nil.
+// rejoinedAs returns the new node of a machine that has joined again with its volume, or nil. old is its former node.
 func rejoinedAs(v View, volume string, old *api.Node) *api.Node {
 	created, _ := old.VolumeOrigin(volume)
 	for _, n := range v.NodesWithVolume(volume) {
-		if own, _ := n.VolumeOrigin(volume); own == created && orchestrate.Down(old) && n.Succeeds(old) {
+		if own, _ := n.VolumeOrigin(volume); own == created && orchestrate.Down(old) && n.Supersedes(old) {
 			return n
 		}
 	}
