@@ -152,6 +152,8 @@ func (c *cluster) survivesDamage(ordinary, tunneled lab.Host) {
 	)
 	for _, damage := range []string{link + flush, rules, flush, rules + flush} {
 		tasks := c.tasks()
+		// Traffic already flows while the nodes still change relays, and only their daemons can finish such a change.
+		c.awaitPath(ordinary, tunneled, direct)
 		c.must(c.lab.KillDaemon(c.Context(), ordinary), c.lab.KillDaemon(c.Context(), tunneled))
 		c.eventually("traffic without the daemons", c.reaches(ordinary, tunneled, tasks))
 		c.sh(ordinary, damage)
