@@ -15,6 +15,8 @@ const (
 	fastAttempts = 16
 	// slowInterval lets WireGuard send one handshake to each endpoint.
 	slowInterval = 6 * time.Second
+	// One in longAttemptEvery fast attempts lasts for pathTimeout, because the link may be slower than last measured.
+	longAttemptEvery = 5
 )
 
 var carrierGradeNAT = netip.MustParsePrefix("100.64.0.0/10")
@@ -29,6 +31,11 @@ type dialer struct {
 	sighted                 []netip.AddrPort // the newest first
 	attempts                int
 	next                    time.Time
+	// received is Entry.Received as of the last step.
+	received int64
+	// shortest is the shortest round trip to the working endpoint, or 0 before the first reply.
+	shortest time.Duration
+	failback failback
 }
 
 func (d *dialer) sight(at netip.AddrPort) {
@@ -39,10 +46,23 @@ func (d *dialer) sight(at netip.AddrPort) {
 
 // dial returns the changes that try the next endpoint of a silent peer.
 func (s *Paths) dial(now time.Time, p *peer, entry Entry, allowed []netip.Addr) []Change {
-	p.endpoint = entry.Endpoint
-	if entry.Live && now.Sub(p.heard) <= pathTimeout {
-		p.working, p.sighted, p.attempts = cmp.Or(entry.Endpoint, p.working), nil, 0
+	receives := entry.Received > p.received
+	p.endpoint, p.received = entry.Endpoint, entry.Received
+	if entry.Live && now.Sub(p.heard) <= p.timeout() {
+		p.sighted, p.attempts, p.next = nil, 0, time.Time{}
+		if other := p.follow(now, cmp.Or(entry.Endpoint, p.working)); other.IsValid() {
+			p.urgent = true
+			return []Change{{Key: p.Key, Endpoint: other}}
+		}
 		return nil
+	}
+	// Handshakes that cross each other both fail, so the two nodes use different intervals.
+	waitsLonger := s.cfg.Number < p.Number
+	if receives { // a handshake is in progress, or a full queue has dropped the probes
+		p.next = now.Add(pathTimeout)
+		if waitsLonger {
+			p.next = now.Add(slowInterval)
+		}
 	}
 	if now.Before(p.next) {
 		return nil
@@ -61,6 +81,10 @@ func (s *Paths) dial(now time.Time, p *peer, entry Entry, allowed []netip.Addr) 
 	if others := candidates[1:]; p.attempts%2 == 1 && len(others) > 0 {
 		p.endpoint = others[p.attempts/2%len(others)]
 	}
+	unfinished := entry.Received > 0 && !entry.Live
+	if unfinished { // the peer's handshake came from this endpoint
+		p.endpoint = entry.Endpoint
+	}
 	p.attempts++
 	p.urgent = true
 	change := Change{Key: p.Key, Endpoint: p.endpoint, Allow: allowed}
@@ -68,9 +92,11 @@ func (s *Paths) dial(now time.Time, p *peer, entry Entry, allowed []netip.Addr) 
 		p.next = now.Add(slowInterval)
 		return []Change{change}
 	}
-	// Handshakes that cross each other both fail, so the two nodes use different intervals.
-	p.next = now.Add(fastInterval)
-	if s.cfg.Number < p.Number {
+	p.next, p.received = now.Add(fastInterval), 0
+	if p.attempts%longAttemptEvery == 0 || 2*p.delay > fastInterval || unfinished {
+		p.next = now.Add(pathTimeout)
+	}
+	if waitsLonger {
 		p.next = p.next.Add(StepInterval)
 	}
 	return []Change{{Key: p.Key, Remove: true}, change}

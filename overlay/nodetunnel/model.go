@@ -54,6 +54,8 @@ type Entry struct {
 	Allowed  []netip.Addr
 	// Live is set if the entry has completed a handshake.
 	Live bool
+	// Received counts the bytes of authenticated packets, including handshakes.
+	Received int64
 }
 
 // Entries contains the entries of an interface.

@@ -19,6 +19,8 @@ const (
 	recent = 1500 * time.Millisecond
 	// pathTimeout tolerates two lost probes in each direction.
 	pathTimeout = 3200 * time.Millisecond
+	// timeoutRoundTrips is the timeout of a slow path, on which a full queue both delays and drops probes.
+	timeoutRoundTrips = 6
 )
 
 // Config describes a node and its peers.
@@ -53,7 +55,12 @@ type peer struct {
 	relay                      *peer
 	// urgent requests a probe in the next step.
 	urgent bool
+	// delay is the longest recent round trip, up to pathTimeout.
+	delay time.Duration
 }
+
+// timeout returns how long the peer may be silent.
+func (p *peer) timeout() time.Duration { return max(pathTimeout, timeoutRoundTrips*p.delay) }
 
 // Configure replaces the peers. Known peers keep their paths.
 func (s *Paths) Configure(cfg Config) {
@@ -94,6 +101,10 @@ func (s *Paths) Receive(now time.Time, probe Probe) (step bool) {
 	}
 	if elapsed := now.Sub(s.started) - probe.Sent; probe.Reply && probe.Kind != Hello && elapsed >= 0 {
 		p.measured, p.roundTrip = now, elapsed
+		p.delay = min(max(elapsed, p.delay/2), pathTimeout)
+		if probe.Kind == Check && (p.shortest == 0 || elapsed < p.shortest) {
+			p.shortest = elapsed
+		}
 	}
 	if probe.Kind == Measure {
 		return false
@@ -131,7 +142,7 @@ func (s *Paths) Step(now time.Time, have Entries) (out []Change, probes []Probe)
 		if paused && p.direct {
 			p.heard, p.confirmed = now, now
 		}
-		p.direct = now.Sub(p.confirmed) <= pathTimeout
+		p.direct = now.Sub(p.confirmed) <= p.timeout()
 		if p.direct {
 			direct.add(p.Number)
 		}
@@ -181,7 +192,7 @@ func firstReaching(relays []*peer, number uint32) *peer {
 func (s *Paths) adopt(now time.Time, have Entries) {
 	owners, byKey := have.owners(), map[wireguard.Key]*peer{}
 	for _, p := range s.peers {
-		byKey[p.Key] = p
+		byKey[p.Key], p.received = p, have[p.Key].Received
 	}
 	for _, p := range s.peers {
 		switch next := byKey[owners[p.Addrs[0]]]; {
@@ -235,7 +246,7 @@ func (s *Paths) List() (out []Path) {
 			path.Endpoint = cmp.Or(p.best, p.endpoint)
 		}
 		if p.relay != nil {
-			path.Relay, path.Up = p.relay.Number, s.stepped.Sub(p.measured) <= pathTimeout
+			path.Relay, path.Up = p.relay.Number, s.stepped.Sub(p.measured) <= p.timeout()
 		}
 		if path.Up {
 			path.RoundTrip = p.roundTrip

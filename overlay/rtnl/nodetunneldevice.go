@@ -119,7 +119,7 @@ func (d *TunnelDevice) Entries(l nodetunnel.Link) (nodetunnel.Entries, error) {
 	}
 	out := nodetunnel.Entries{}
 	for _, p := range device.Peers {
-		entry := nodetunnel.Entry{Live: !p.LastHandshakeTime.IsZero()}
+		entry := nodetunnel.Entry{Live: !p.LastHandshakeTime.IsZero(), Received: p.ReceiveBytes}
 		if p.Endpoint != nil {
 			entry.Endpoint = netip.AddrPortFrom(addr(p.Endpoint.IP), uint16(p.Endpoint.Port))
 		}
