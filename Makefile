@@ -17,6 +17,7 @@ GOLANGCI := .cache/tools/golangci-lint
 
 .PHONY: help setup build build-race clients builder deb release demo lab lab-down lab-heal pictures
 .PHONY: bench bench-vm bench-volumes bench-https bench-policy bench-floating bench-forward bench-tunnel bench-kubernetes
+.PHONY: bench-nodes
 .PHONY: lint check test test-unit test-race test-e2e test-long test-shard test-all test-status test-builder
 .PHONY: vm machine machine-without-dockerd sim soak stacks migration
 .DEFAULT_GOAL := help
@@ -188,6 +189,10 @@ bench-floating: setup build ## measure the failover of floating addresses beside
 bench-tunnel: setup build ## compare tunnel nodes with plain WireGuard, and measure their idle cost
 	@$(PACKAGES) bench
 	CGO_ENABLED=0 go run ./bench/tunnel $(BENCH)
+
+bench-nodes: setup build ## compare clusters of 4, 40 and 100 real daemons with Docker Swarm
+	@$(PACKAGES) forky
+	go run ./bench/nodes $(BENCH)
 
 bench-kubernetes: setup build ## compare Shoal with Kubernetes; requires micromamba and cgroup v1
 	@$(PACKAGES) kubernetes

@@ -27,9 +27,6 @@ const usage = `usage: figures [-dir DIR] COMMAND
                        kill N tasks and cut N hosts' power at random under load, and explain every failed request
   nodeloss [-rounds N] [-overload DURATION]
                        count the requests lost when a host is disconnected, and the false failovers under CPU load
-  nodes [-image FILE] [-overload DURATION]
-                       form a cluster, and measure idle CPU time, a global service and overload; needs labctl up
-                       -hosts N -no-cluster, and leaves the cluster running
   powercut [-cuts N] HOST...
                        cut the power of the hosts N times under writes; needs a lab with disks (labctl up -disk xfs)
   stopped [-for DURATION] [-host HOST] [-alone]
@@ -106,13 +103,6 @@ func run(ctx context.Context) error {
 			return err
 		}
 		return nodeLoss(ctx, l, *rounds, *overload)
-	case "nodes":
-		image := flags.String("image", "bin/whoami.tar", "the archive of the sample image")
-		overload := flags.Duration("overload", 30*time.Second, "how long the CPUs are overloaded")
-		if err := parse(); err != nil {
-			return err
-		}
-		return manyNodes(ctx, l, *image, *overload)
 	case "calm", "autoscale", "wake":
 		return byLoad(ctx, l, flags, parse)
 	case "stopped", "damage":

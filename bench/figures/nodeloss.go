@@ -6,12 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"slices"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal/bench/harness"
 	"shoal/internal/wait"
 	"shoal/overlay/gossip"
 	"shoal/test/framework/lab"
@@ -26,7 +26,6 @@ const (
 	nodeLossTimeout = 2 * time.Second
 	// nodeLossWatch is longer than the managers need to declare a node down.
 	nodeLossWatch = 6 * time.Second
-	busyProcesses = 16
 )
 
 // nodeLoss disconnects the last host while clients use the first host. Each of the two hosts runs half of the tasks.
@@ -127,32 +126,18 @@ func falseFailovers(ctx context.Context, s *testbed.Testbed, entry lab.Host, rou
 		return err
 	}
 	began := time.Now()
-	err = burnCPU(ctx, overload)
+	err = harness.BurnCPU(ctx, overload)
 	impacts, stopErr := stopLoad(ctx, probers, began)
 	after, readErr := os.ReadFile(entry.LogFile())
 	if err := errors.Join(err, stopErr, readErr); err != nil {
 		return err
 	}
 	message := []byte(gossip.SilentMessage)
-	fmt.Printf("%d busy processes for %s: %d false failovers\n", busyProcesses, overload,
+	fmt.Printf("%d busy processes for %s: %d false failovers\n", harness.BusyProcesses, overload,
 		bytes.Count(after, message)-bytes.Count(before, message))
 	for i, r := range routes {
 		got := impacts[i].During
 		fmt.Printf("  %s: %d of %d requests lost\n", r.Name, len(got.Failures), got.Requests)
 	}
 	return nil
-}
-
-func burnCPU(ctx context.Context, d time.Duration) error {
-	busy, stop := context.WithCancel(ctx)
-	for range busyProcesses {
-		cmd := exec.CommandContext(busy, "sh", "-c", "while :; do :; done")
-		if err := cmd.Start(); err != nil {
-			stop()
-			return fmt.Errorf("start a busy process: %w", err)
-		}
-		defer func() { _ = cmd.Wait() }() // it always ends with a signal
-	}
-	defer stop()
-	return wait.Sleep(ctx, d)
 }

@@ -1,13 +1,17 @@
 package harness
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
+
+	"shoal/internal/wait"
 )
 
 // CPUTime returns the CPU time of the processes so far. It includes the packets that the kernel processes in their
@@ -33,4 +37,22 @@ func CPUTime(pids []int) (time.Duration, error) {
 		}
 	}
 	return sum, nil
+}
+
+// BusyProcesses is the number of processes with which BurnCPU overloads the machine.
+const BusyProcesses = 16
+
+// BurnCPU overloads the CPUs for a duration.
+func BurnCPU(ctx context.Context, d time.Duration) error {
+	busy, stop := context.WithCancel(ctx)
+	for range BusyProcesses {
+		cmd := exec.CommandContext(busy, "sh", "-c", "while :; do :; done")
+		if err := cmd.Start(); err != nil {
+			stop()
+			return fmt.Errorf("start a busy process: %w", err)
+		}
+		defer func() { _ = cmd.Wait() }() // it always ends with a signal
+	}
+	defer stop()
+	return wait.Sleep(ctx, d)
 }

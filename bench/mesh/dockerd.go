@@ -8,16 +8,9 @@ import (
 	"os"
 	"path/filepath"
 
+	"shoal/bench/harness"
 	"shoal/test/framework/lab"
 )
-
-// dockerdScript runs dockerd with its defaults for the network. It has its own processes, /run and /etc, so it meets no
-// other daemon of the machine. $1 is the directory of dockerd and docker-proxy, $2 the socket and $3 the host name.
-// The variable keeps a swarm node from querying a registry for an image that the node already has.
-const dockerdScript = `hostname $3; mount -t tmpfs none /run; mkdir /run/etc /run/work
-mount -t overlay -o lowerdir=/etc,upperdir=/run/etc,workdir=/run/work none /etc; rm -rf /etc/docker
-export DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1
-PATH=$1:$PATH exec dockerd --data-root /run/data --storage-driver vfs -H unix://$2`
 
 // dockerd is Debian's dockerd on a host of the plain LAN.
 type dockerd struct {
@@ -42,8 +35,8 @@ func findDockerd(dir string) error {
 func startDockerd(s *site, o options, namespace, hostname string, last int) (*dockerd, error) {
 	d := &dockerd{Host: lab.Host{Name: namespace, Socket: filepath.Join(s.dir, namespace+".sock")}}
 	s.host(namespace, last)
-	pid := s.keep(namespace, "unshare", "--uts", "--pid", "--kill-child", "--mount-proc", "sh", "-ec", dockerdScript,
-		"sh", o.dockerd, d.Socket, hostname)
+	pid := s.keep(namespace, harness.IsolatedDockerd(o.dockerd, hostname,
+		"--data-root", "/run/data", "--storage-driver", "vfs", "-H", "unix://"+d.Socket)...)
 	if s.err != nil {
 		return nil, s.err
 	}

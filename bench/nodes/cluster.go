@@ -1,0 +1,86 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"os"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/moby/moby/api/types/events"
+
+	"shoal/bench/harness"
+	"shoal/test/framework/lab"
+)
+
+// cluster is a lab with the daemons of one engine.
+type cluster struct {
+	*benchmark
+	lab   *lab.Lab
+	hosts []lab.Host
+	pids  []int // of the daemons, in the order of hosts
+	// electionLog is the text that a manager logs when it becomes the leader.
+	electionLog string
+	// hasVIPs is false for dockerd, which requires IPVS for virtual IPs and a registry to distribute an image.
+	hasVIPs    bool
+	markedDown atomic.Int64
+}
+
+// countMarkedDown follows the node events of the first manager until ctx ends.
+func (c *cluster) countMarkedDown(ctx context.Context) error {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet,
+		"http://h1/events?filters="+url.QueryEscape(`{"type":["node"]}`), nil)
+	if err != nil {
+		return err
+	}
+	response, err := c.hosts[0].Client().Do(request)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	for stream := json.NewDecoder(response.Body); ; {
+		var event events.Message
+		if err := stream.Decode(&event); err != nil {
+			return fmt.Errorf("read the node events: %w", err)
+		}
+		if event.Actor.Attributes["state.new"] == "down" {
+			c.markedDown.Add(1)
+		}
+	}
+}
+
+// elections returns the number of elections after the first.
+func (c *cluster) elections() (n int, err error) {
+	for _, h := range c.hosts[:lab.Managers] {
+		log, readErr := os.ReadFile(h.LogFile())
+		n, err = n+bytes.Count(log, []byte(c.electionLog)), errors.Join(err, readErr)
+	}
+	return max(n-1, 0), err
+}
+
+// workerUsage returns the CPU time of the average worker daemon so far, and the bytes that its host has sent.
+func (c *cluster) workerUsage() (cpu time.Duration, sent int, err error) {
+	const sentColumn = 8
+	workers := c.pids[lab.Managers:]
+	for _, pid := range workers {
+		table, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/dev", pid))
+		_, row, found := strings.Cut(string(table), " eth0:")
+		if !found {
+			return 0, 0, errors.Join(fmt.Errorf("process %d has no interface eth0", pid), err)
+		}
+		n, err := strconv.Atoi(strings.Fields(row)[sentColumn])
+		if err != nil {
+			return 0, 0, err
+		}
+		sent += n
+	}
+	cpu, err = harness.CPUTime(workers)
+	return cpu / time.Duration(len(workers)), sent / len(workers), err
+}
