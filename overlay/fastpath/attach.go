@@ -185,9 +185,10 @@ func (dp *Datapath) detachUnwanted() (changes []string, err error) {
 	return changes, err
 }
 
-// closeUnused closes the loaded programs that are not attached.
+// closeUnused closes the loaded programs that are not attached. It keeps the program for the NICs, which
+// probeConntrack may have loaded before the node has a peer or a published port.
 func (dp *Datapath) closeUnused() error {
-	used := map[programConfig]bool{}
+	used := map[programConfig]bool{dp.configFor(hook{program: fromWire}, dp.host): true}
 	for _, a := range dp.attached {
 		used[a.config] = true
 	}

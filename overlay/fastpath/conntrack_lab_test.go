@@ -15,6 +15,10 @@ import (
 	"shoal/test/framework/need"
 )
 
+// probeMeshConfig enables the code for published ports, which the verifier would otherwise skip as dead code.
+var probeMeshConfig = meshConfig{vni: 1, mtu: 1450, gatewayMTU: 1500, netnsID: 1, hz: 100,
+	clientLinks: [maxClientLinks]uint32{1}}
+
 // If the verifier rejected the conntrack code, published ports would silently use the slow path, and no other test
 // would fail.
 func TestLabVerifierAcceptsConntrackCode(t *testing.T) {

@@ -85,10 +85,6 @@ type meshConfig struct {
 	timeouts     [len(conntrackTimeouts)]uint32
 }
 
-// probeMeshConfig enables the code for published ports, which the verifier would otherwise skip as dead code.
-var probeMeshConfig = meshConfig{vni: 1, mtu: 1450, gatewayMTU: 1500, netnsID: 1, hz: 100,
-	clientLinks: [maxClientLinks]uint32{1}}
-
 // conntrackTimeouts lists the sysctls net.netfilter.nf_conntrack_NAME that are copied to the constants cfg_NAME.
 var conntrackTimeouts = [...]string{
 	"tcp_timeout_syn_recv", "tcp_timeout_established", "tcp_timeout_time_wait", "udp_timeout", "udp_timeout_stream",
@@ -110,7 +106,7 @@ func (m meshConfig) set(spec *ebpf.CollectionSpec) error {
 // unavailable: before Linux 6.1, and until the kernel has loaded its NAT module.
 func (dp *Datapath) meshConfigFor(d Desired) (m meshConfig, err error) {
 	ingress := slices.IndexFunc(d.Networks, func(n vxlan.Network) bool { return n.Balancer != nil && n.FastPath })
-	if ingress < 0 && !d.onlyHostMode() || len(d.Mesh.ClientLinks) == 0 || !dp.probeConntrack() {
+	if ingress < 0 && !d.onlyHostMode() || len(d.Mesh.ClientLinks) == 0 {
 		return m, nil
 	}
 	if encrypted, err := dp.cfg.Links.Encrypts(); err != nil || encrypted {
@@ -137,6 +133,9 @@ func (dp *Datapath) meshConfigFor(d Desired) (m meshConfig, err error) {
 		}
 		return err
 	})
+	if !dp.probeConntrack(m) { // the timeouts do not exist without the conntrack module
+		return meshConfig{}, nil
+	}
 	return m, err
 }
 
@@ -168,10 +167,13 @@ func (dp *Datapath) ingressConfig(n vxlan.Network) (m meshConfig, err error) {
 }
 
 // probeConntrack reports whether the kernel has the kfuncs that bpf/conntrack.h declares. It caches only a positive
-// result, because a module may be loaded later.
-func (dp *Datapath) probeConntrack() bool {
+// result, because a module may be loaded later. It loads the program that the NICs will use, so that the kernel
+// verifies the largest program only once.
+func (dp *Datapath) probeConntrack(m meshConfig) bool {
 	if !dp.hasConntrack {
-		_, err := dp.load(programConfig{program: fromWire, mesh: probeMeshConfig})
+		config := dp.host
+		config.program, config.mesh = fromWire, m
+		_, err := dp.load(config)
 		dp.hasConntrack = err == nil
 	}
 	return dp.hasConntrack

@@ -47,9 +47,9 @@ func probe(dir string) error {
 }
 
 // probeTCX returns nil if the kernel supports tcx. It briefly attaches a program to the loopback link. The program
-// passes all packets, because its constants are zero.
+// changes no packet.
 func (dp *Datapath) probeTCX() error {
-	p, err := dp.load(programConfig{program: fromWire})
+	p, err := dp.load(programConfig{program: toBridge})
 	if err != nil {
 		return err
 	}
