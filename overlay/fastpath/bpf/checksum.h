@@ -9,21 +9,22 @@
 // sum_range adds the bytes from offset to end to a sum of words. It returns a negative value after an error.
 static __always_inline __s64 sum_range(struct __sk_buff *skb, __u32 offset, __u32 end, __s64 sum)
 {
-	__be32 chunk[CHECKSUM_CHUNK / sizeof(__be32)];
-	for (int i = 0; i < MAX_CHECKSUM_CHUNKS && offset < end; i++, offset += CHECKSUM_CHUNK) {
-		__u64 length = end - offset;
-		if (length > CHECKSUM_CHUNK)
-			length = CHECKSUM_CHUNK;
-		// This form of the bounds is one that the verifier of Linux 6.1 can follow.
-		length--;
-		asm volatile("" : "+r"(length));
-		length = (length & (CHECKSUM_CHUNK - 1)) + 1;
-		__builtin_memset(chunk, 0, sizeof(chunk));
-		if (bpf_skb_load_bytes(skb, offset, chunk, length))
-			return -1;
+	__be32 chunk[CHECKSUM_CHUNK / sizeof(__be32)] = {};
+	// The last chunk may be shorter. It is added first, because the verifier checks each iteration of the loop.
+	__u64 last = end - offset - 1;
+	asm volatile("" : "+r"(last)); // keeps the bounds in a form that the verifier of Linux 6.1 can follow
+	last = last % CHECKSUM_CHUNK + 1;
+	end -= last;
+	if (bpf_skb_load_bytes(skb, end, chunk, last))
+		return -1;
+	for (int i = 0; i < MAX_CHECKSUM_CHUNKS; i++, offset += CHECKSUM_CHUNK) {
 		sum = bpf_csum_diff(NULL, 0, chunk, sizeof(chunk), sum);
+		if (offset == end)
+			return sum;
+		if (bpf_skb_load_bytes(skb, offset, chunk, sizeof(chunk)))
+			break;
 	}
-	return offset < end ? -1 : sum;
+	return -1;
 }
 
 // has_valid_checksum requires a frame that parse_packet has accepted. It is not static, so that the verifier checks its
