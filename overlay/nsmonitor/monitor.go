@@ -15,6 +15,8 @@ import (
 	"sync"
 
 	"golang.org/x/sys/unix"
+
+	"shoal/overlay/netns"
 )
 
 // Monitor watches a set of namespaces. The empty path is the process's own namespace. The zero value watches no
@@ -70,7 +72,7 @@ func (m *Monitor) check(path string, sysctls []string) (changed bool, err error)
 			return true, err
 		}
 	}
-	values, err := w.readSysctls(sysctls)
+	values, err := w.files.Read(sysctls, func(f func() error) error { return netns.Do(path, f) })
 	changed = w.notified || !slices.Equal(values, w.sysctls)
 	w.notified, w.sysctls = false, values
 	return changed, err

@@ -23,6 +23,7 @@ type watch struct {
 	route, nftables int      // netlink sockets, or -1
 	notified        bool     // a notification has arrived since the last check
 	sysctls         []string // the values at the last check
+	files           netns.Sysctls
 }
 
 // routeGroups are the multicast groups of rtnetlink(7) that announce configuration changes. The group for neighbors
@@ -74,6 +75,7 @@ func subscribe(protocol int, groups ...int) (int, error) {
 func (w *watch) sockets() [2]int { return [2]int{w.route, w.nftables} }
 
 func (w *watch) close() {
+	w.files.Close()
 	for _, fd := range w.sockets() {
 		if fd >= 0 {
 			_ = unix.Close(fd) // Linux releases the descriptor even after an error
@@ -146,35 +148,4 @@ func isFloatingRenewal(message []byte) bool {
 	}
 	bits := message[unix.SizeofNlMsghdr+unsafe.Offsetof(unix.IfAddrmsg{}.Prefixlen)]
 	return vxlan.IsFloating(netip.PrefixFrom(addr, int(bits)), valid)
-}
-
-// readSysctls returns the values of the sysctls. The value of a sysctl that does not exist is empty.
-func (w *watch) readSysctls(keys []string) (values []string, err error) {
-	if len(keys) == 0 {
-		return nil, nil
-	}
-	values = make([]string, len(keys))
-	err = netns.Do(w.path, func() (err error) {
-		for i, key := range keys {
-			if values[i], err = readSysctl(key); err != nil {
-				return fmt.Errorf("read sysctl %s: %w", key, err)
-			}
-		}
-		return nil
-	})
-	return values, err
-}
-
-// readSysctl reads a numeric sysctl with three system calls. os.ReadFile needs about ten.
-func readSysctl(key string) (string, error) {
-	fd, err := unix.Open("/proc/sys/"+key, unix.O_RDONLY|unix.O_CLOEXEC, 0)
-	if errors.Is(err, unix.ENOENT) {
-		return "", nil
-	}
-	if err != nil {
-		return "", err
-	}
-	var value [32]byte
-	n, err := unix.Read(fd, value[:])
-	return string(value[:max(n, 0)]), errors.Join(err, unix.Close(fd))
 }

@@ -20,7 +20,8 @@ type nsConn struct {
 	socket  *nl.SocketHandle // for requests that the netlink library does not offer
 	netlink *netlink.Handle
 	// index caches the links' indexes during one Apply.
-	index map[string]int
+	index       map[string]int
+	sysctlFiles netns.Sysctls
 }
 
 // file returns the file of a namespace path in the model.
@@ -98,6 +99,7 @@ func (s *nsConn) close() {
 	if s.socket != nil {
 		s.socket.Close()
 	}
+	s.sysctlFiles.Close()
 	s.ns.Close()
 }
 

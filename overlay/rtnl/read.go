@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"net"
 	"net/netip"
-	"os"
 	"strings"
 
 	"github.com/vishvananda/netlink"
@@ -344,20 +343,17 @@ func (s *nsConn) sysctls(of kind) (map[string]string, error) {
 	if len(keys) == 0 {
 		return nil, nil
 	}
+	paths := make([]string, len(keys))
+	for i, key := range keys {
+		paths[i] = strings.ReplaceAll(key, ".", "/")
+	}
+	list, err := s.sysctlFiles.Read(paths, s.ns.Do)
 	values := make(map[string]string, len(keys))
-	err := s.ns.Do(func() error {
-		for _, key := range keys {
-			value, err := os.ReadFile(sysctlFile(key))
-			if errors.Is(err, fs.ErrNotExist) {
-				continue
-			}
-			if err != nil {
-				return err
-			}
-			values[key] = strings.TrimSpace(string(value))
+	for i, value := range list {
+		if value != "" {
+			values[keys[i]] = value
 		}
-		return nil
-	})
+	}
 	return values, err
 }
 
