@@ -25,6 +25,8 @@ type heartbeats struct {
 	awaited map[string]bool
 	// nextDeaths is the earliest time at which more nodes may be declared down.
 	nextDeaths time.Time
+	// nextResponsive is the same for a node whose machine responds, while many such nodes are overdue.
+	nextResponsive time.Time
 }
 
 func newHeartbeats() *heartbeats {
@@ -124,19 +126,42 @@ func (p *heartbeats) expired(
 		p.shortenDeadlines(nodes, now.Add((missedMax-1)*period+returnDelay(len(nodes))))
 	}
 	many := len(overdue) > 1 && 2*len(overdue) > up
+	responsive := map[string]bool{}
 	dead := slices.DeleteFunc(overdue, func(node *api.Node) bool {
 		said := liveness(node.ID)
+		if said.tasksMayRun() {
+			responsive[node.ID] = true
+		}
 		grace := time.Duration(extraHeartbeats(said, many && p.reported[node.ID])) * period
 		if node.Tunneled && said != Left {
 			grace += graceTunneled
 		}
 		return !now.After(p.deadlines[node.ID].Add(grace))
 	})
-	if len(dead) == 0 || now.Before(p.nextDeaths) {
+	return p.limitRate(dead, responsive, max(1, up/maxDownShare), now, period)
+}
+
+// limitRate returns at most limit of the expired nodes per period. responsive contains the overdue nodes whose
+// machines respond. The caller holds mu.
+func (p *heartbeats) limitRate(
+	expired []*api.Node, responsive map[string]bool, limit int, now time.Time, period time.Duration,
+) (down []*api.Node) {
+	if now.Before(p.nextDeaths) {
 		return nil
 	}
-	p.nextDeaths = now.Add(period)
-	return dead[:min(len(dead), max(1, up/maxDownShare))]
+	for _, node := range expired {
+		if len(down) == limit {
+			break
+		}
+		if responsive[node.ID] && len(responsive) >= manyResponsive {
+			if now.Before(p.nextResponsive) {
+				continue
+			}
+			p.nextResponsive = now.Add(responsivePeriods * period)
+		}
+		down, p.nextDeaths = append(down, node), now.Add(period)
+	}
+	return down
 }
 
 // alone reports whether only one node is known.
@@ -304,6 +329,9 @@ const (
 	// maxDownShare limits how many nodes are declared down per heartbeat: one in maxDownShare live nodes, but at least
 	// one. Starting their tasks elsewhere must not load the other nodes so much that these miss heartbeats too.
 	maxDownShare = 10
+	// If manyResponsive nodes are overdue although their machines respond, they probably share a cause such as an
+	// overload, and their tasks still run. Only one of them is declared down per responsivePeriods heartbeats.
+	manyResponsive, responsivePeriods = 3, 10
 )
 
 // extraHeartbeats returns how many additional heartbeats a silent node may miss. said is what the other nodes report

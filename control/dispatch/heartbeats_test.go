@@ -79,7 +79,7 @@ func TestDeathNeedsEvidence(t *testing.T) {
 		{"most of them at once", 5, 3, Unreachable, 0, 6 * time.Second, 6500 * time.Millisecond},
 		{"half of them at once", 4, 2, Unreachable, 0, 3 * time.Second, 3500 * time.Millisecond},
 		{"one during an overload", 5, 1, Overloaded, 0, 63 * time.Second, 63500 * time.Millisecond},
-		{"all, who answer", 5, 5, Reachable, 0, 15 * time.Second, 15500 * time.Millisecond},
+		{"all, who answer", 2, 2, Reachable, 0, 15 * time.Second, 15500 * time.Millisecond},
 		{"the only other node", 1, 1, Unreachable, 0, 3 * time.Second, 3500 * time.Millisecond},
 		{"a manager that stood still for half a second", 5, 1, Unreachable, 500 * time.Millisecond,
 			3500 * time.Millisecond, 4 * time.Second},
@@ -122,6 +122,32 @@ func TestDeathNeedsEvidence(t *testing.T) {
 				t.Errorf("%d nodes were down, %d are silent", down, tt.silent)
 			}
 		})
+	}
+}
+
+func TestMassSilenceSlowsDownOnlyResponsiveNodes(t *testing.T) {
+	for _, said := range []Liveness{Reachable, Restarting, Overloaded} {
+		p, now := newHeartbeats(), time.Unix(1000, 0)
+		var all []*api.Node
+		liveness := map[string]Liveness{}
+		for i := range 100 {
+			node := &api.Node{}
+			node.ID, node.Status.State = fmt.Sprint("n", i), swarm.NodeStateReady
+			all, liveness[node.ID] = append(all, node), []Liveness{said, Unreachable}[i/80]
+			p.heard(node.ID, now.Add(-time.Hour), time.Second)
+		}
+		down := map[Liveness]int{}
+		for range 30 {
+			for _, node := range p.expired(all, now, time.Second, func(id string) Liveness { return liveness[id] }) {
+				node.Status.State = swarm.NodeStateDown
+				down[liveness[node.ID]]++
+			}
+			now = now.Add(time.Second)
+		}
+		if down[said] != 3 || down[Unreachable] != 20 {
+			t.Errorf("after 30 s, %d of 80 responsive and %d of 20 unreachable nodes are down, want 3 and 20",
+				down[said], down[Unreachable])
+		}
 	}
 }
 
