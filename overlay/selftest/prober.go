@@ -200,7 +200,7 @@ func (p *Prober) round(ctx context.Context) error {
 		return nil
 	}
 	if err := p.listen(ctx, t); err != nil {
-		if !errors.Is(err, fs.ErrNotExist) { // the network is not there yet
+		if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.EADDRNOTAVAIL) { // the network is not there yet
 			p.cfg.Logger.Warn("failed to test the data path", "error", err)
 		}
 		return err
