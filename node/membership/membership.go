@@ -87,6 +87,7 @@ func New(cfg Config) (*Membership, error) {
 	p.withdrawn.previousConfirmed = cfg.Epoch <= 1 // no earlier run
 	f := cfg.Syncer
 	f.Dir, f.Self, f.Logger, f.Source = cfg.Dir, cfg.Self, cfg.Logger, p
+	f.Overloaded = func() bool { return p.gossip.IsCongested() } // steps run only after Start
 	var err error
 	if p.syncer, err = netsync.New(f); err != nil {
 		return nil, err

@@ -19,6 +19,8 @@ type loopConfig struct {
 	// Debounce is the shortest pause between two steps (2 ms), in which triggers add up. After a longer one, a trigger
 	// starts a step at once.
 	Debounce time.Duration
+	// Pause, if not nil, returns a longer value for Debounce.
+	Pause func() time.Duration
 	// Resync is the interval of the steps that run without a trigger (5 s). Triggered steps do not postpone them.
 	Resync time.Duration
 	// BackoffMax bounds the wait after failures, which doubles from 50 ms (5 s).
@@ -161,7 +163,11 @@ func (l *loop) awaitTrigger(ctx context.Context, ended, resyncAt time.Time) {
 	defer resync.Stop()
 	select {
 	case <-l.trigger:
-		if rest := l.cfg.Debounce - time.Since(ended); rest > 0 {
+		pause := l.cfg.Debounce
+		if l.cfg.Pause != nil {
+			pause = max(pause, l.cfg.Pause())
+		}
+		if rest := pause - time.Since(ended); rest > 0 {
 			wait.Sleep(ctx, rest)
 		}
 	case <-resync.C:

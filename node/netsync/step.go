@@ -25,7 +25,8 @@ func (s *Syncer) step(ctx context.Context) error {
 	}
 	defer s.stepping.Release(1)
 	view, revision := s.cfg.Source.View(), s.cfg.Source.Revision()
-	full := s.fullSync.IsZero() || time.Since(s.fullSync) >= s.cfg.Resync
+	full := s.fullSync.IsZero() || time.Since(s.fullSync) >= max(s.cfg.Resync, s.throttle.driftPause())
+	began := time.Now()
 	s.changed = false
 	if full {
 		s.findSuspects(time.Now())
@@ -68,6 +69,7 @@ func (s *Syncer) step(ctx context.Context) error {
 		s.reportOverlaps(out)
 		s.fullSync = time.Now()
 	}
+	s.throttle.record(time.Since(began), full)
 	if s.thorough {
 		clear(s.suspects.namespaces)
 	}

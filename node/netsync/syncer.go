@@ -132,6 +132,8 @@ type Config struct {
 	Logger     *slog.Logger
 	// Resync is the time between two full steps, which look for drift (2 s).
 	Resync time.Duration
+	// Overloaded reports whether daemons wait long for a CPU. It may be nil.
+	Overloaded func() bool
 }
 
 // Syncer maintains the network of one node.
@@ -159,6 +161,7 @@ type Syncer struct {
 	fullSync time.Time
 	suspects suspects
 	pace     pace
+	throttle throttle
 	thorough bool // a full step compares forwarding entries and balancers too
 	failing  map[string]int
 	// hostLinks are the host's links as they were read last. unmeasured is set while that fails.
@@ -231,8 +234,9 @@ func New(cfg Config) (*Syncer, error) {
 	if s.lastServices, err = loadLastServices(filepath.Join(cfg.Dir, "policies.json")); err != nil {
 		cfg.Logger.Warn("failed to load the network policies of removed services", "error", err)
 	}
+	s.throttle.overloaded = cfg.Overloaded
 	s.loop = newLoop(loopConfig{
-		Name: "network", Step: s.step, Resync: cfg.Resync, Succeeded: s.reportProgrammed,
+		Name: "network", Step: s.step, Resync: cfg.Resync, Succeeded: s.reportProgrammed, Pause: s.throttle.batchPause,
 		BackoffMax: 2 * time.Second, // each step tells the VRRP process that the daemon runs
 	})
 	return s, nil

@@ -69,7 +69,7 @@ func (g *Gossip) askApplied(ctx context.Context, ids []string, r endpoint.Record
 
 // askAppliedOne waits up to half a StreamTimeout for one node to apply r.
 func (g *Gossip) askAppliedOne(ctx context.Context, id string, r endpoint.Record) error {
-	ctx, cancel := context.WithTimeout(ctx, g.pace.StreamTimeout/2)
+	ctx, cancel := context.WithTimeout(ctx, g.net.streamTimeout()/2)
 	defer cancel()
 	networks := networksOf(r)
 	if id == g.cfg.NodeID {

@@ -66,3 +66,13 @@ func (t *transport) streamTimeout() time.Duration {
 func (g *Gossip) IsOverloaded() bool {
 	return g.net.delays.stretch(0) > delayFactor*g.pace.ProbeInterval
 }
+
+// congestedMembersMin is the size from which the changes of other members cause most of a node's work.
+const congestedMembersMin = 10
+
+// IsCongested reports whether a large cluster shows the first signs of an overload, so that work should be batched.
+func (g *Gossip) IsCongested() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return len(g.members) >= congestedMembersMin && g.net.delays.stretch(0) > g.pace.GossipInterval
+}

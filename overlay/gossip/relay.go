@@ -96,7 +96,7 @@ func (g *Gossip) askRelays(ctx context.Context, ids []string, r endpoint.Record)
 			groups[groupOf(id, len(ids))] = append(groups[groupOf(id, len(ids))], id)
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, g.pace.StreamTimeout/2)
+	ctx, cancel := context.WithTimeout(ctx, g.net.streamTimeout()/2)
 	defer cancel()
 	answers := make(chan []string, len(groups))
 	for _, group := range groups {
@@ -140,7 +140,7 @@ func (g *Gossip) answerRelay(w io.Writer, peer string, body []byte) error {
 	req.Owner = peer
 	own := g.awaitAsked(req, true)
 	group = slices.DeleteFunc(group, func(id string) bool { return id == g.cfg.NodeID })
-	responses, failures := fanout.Query(g.ctx, group, fanout.Limits{Timeout: g.pace.StreamTimeout / 2},
+	responses, failures := fanout.Query(g.ctx, group, fanout.Limits{Timeout: g.net.streamTimeout() / 2},
 		func(ctx context.Context, id string) (appliedPosition, error) {
 			return g.askReached(ctx, id, peer, req.At)
 		})
