@@ -284,6 +284,7 @@ type bpfMapSpecs struct {
 	KernelOpens   *ebpf.MapSpec `ebpf:"kernel_opens"`
 	Lease         *ebpf.MapSpec `ebpf:"lease"`
 	Neighbors     *ebpf.MapSpec `ebpf:"neighbors"`
+	OuterIds      *ebpf.MapSpec `ebpf:"outer_ids"`
 	Ports         *ebpf.MapSpec `ebpf:"ports"`
 	SilentNodes   *ebpf.MapSpec `ebpf:"silent_nodes"`
 	SilentSince   *ebpf.MapSpec `ebpf:"silent_since"`
@@ -361,6 +362,7 @@ type bpfMaps struct {
 	KernelOpens   *ebpf.Map `ebpf:"kernel_opens"`
 	Lease         *ebpf.Map `ebpf:"lease"`
 	Neighbors     *ebpf.Map `ebpf:"neighbors"`
+	OuterIds      *ebpf.Map `ebpf:"outer_ids"`
 	Ports         *ebpf.Map `ebpf:"ports"`
 	SilentNodes   *ebpf.Map `ebpf:"silent_nodes"`
 	SilentSince   *ebpf.Map `ebpf:"silent_since"`
@@ -386,6 +388,7 @@ func (m *bpfMaps) Close() error {
 		m.KernelOpens,
 		m.Lease,
 		m.Neighbors,
+		m.OuterIds,
 		m.Ports,
 		m.SilentNodes,
 		m.SilentSince,

@@ -81,14 +81,37 @@ static __always_inline void write_tunnel(struct tunnel *t, __be16 source_port, _
 	t->inner = *inner;
 }
 
+#define OUTER_IDS 256
+
+// outer_ids contains the next outer IPv4 ID by flow hash, or 0 before the first packet.
+struct {
+	__uint(type, BPF_MAP_TYPE_PERCPU_ARRAY);
+	__uint(max_entries, OUTER_IDS);
+	__type(key, __u32);
+	__type(value, __u32);
+} outer_ids SEC(".maps");
+
+// reserve_ids reserves an outer ID for each segment of a frame, and returns the first ID. The receiver's GRO merges
+// datagrams without the DF flag only if their IDs are consecutive. Each counter starts at a random value, because a
+// router may fragment the datagrams, and all flows between two nodes share the IDs for reassembly.
+static __always_inline __be16 reserve_ids(struct __sk_buff *skb, __u32 flow)
+{
+	__u32 index = flow % OUTER_IDS, *next = bpf_map_lookup_elem(&outer_ids, &index);
+	if (!next)
+		return 0;
+	__u32 id = *next ?: bpf_get_prandom_u32(), size = skb->gso_size;
+	*next = id + (size ? skb->gso_segs ?: skb->len / size + 1 : 1); // a virtual NIC may not count the segments
+	return bpf_htons(id);
+}
+
 static __always_inline bool vxlan_encap4(struct __sk_buff *skb, const struct ethhdr *inner, __u32 vtep, __u32 vni)
 {
-	__u32 udp_len = skb->len - ETH_HLEN + sizeof(struct tunnel);
-	__be16 source_port = bpf_htons(FIRST_DYNAMIC_PORT + flow_hash(skb));
+	__u32 flow = flow_hash(skb), udp_len = skb->len - ETH_HLEN + sizeof(struct tunnel);
+	__be16 source_port = bpf_htons(FIRST_DYNAMIC_PORT + flow);
+	__be16 id = reserve_ids(skb, flow); // make_room clears the number of segments
 	__u8 tos = outer_ecn(skb);
 	if (!make_room(skb, false))
 		return false;
-	__u16 id = bpf_get_prandom_u32();
 	struct outer4 *h = (void *)(long)skb->data;
 	if ((void *)(h + 1) > (void *)(long)skb->data_end)
 		return false;
