@@ -430,9 +430,9 @@ func testHeals(t *testing.T, noTCX bool) {
 		}
 	}
 	left, err := os.ReadDir(pins)
-	want := 22 + 4 + 1 // maps; two tasks, both ends of the transit veth, the NIC
+	want := 23 + 4 + 1 // maps; two tasks, both ends of the transit veth, the NIC
 	if noTCX {
-		want = 22 + 1
+		want = 23 + 1
 	}
 	if h[0].must(err); len(left) != want {
 		t.Errorf("pins: %v", left)

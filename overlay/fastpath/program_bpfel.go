@@ -275,6 +275,7 @@ type bpfMapSpecs struct {
 	Carried       *ebpf.MapSpec `ebpf:"carried"`
 	Choices       *ebpf.MapSpec `ebpf:"choices"`
 	Decisions     *ebpf.MapSpec `ebpf:"decisions"`
+	Detours       *ebpf.MapSpec `ebpf:"detours"`
 	DirectHosts   *ebpf.MapSpec `ebpf:"direct_hosts"`
 	DirectPorts   *ebpf.MapSpec `ebpf:"direct_ports"`
 	Frontends     *ebpf.MapSpec `ebpf:"frontends"`
@@ -353,6 +354,7 @@ type bpfMaps struct {
 	Carried       *ebpf.Map `ebpf:"carried"`
 	Choices       *ebpf.Map `ebpf:"choices"`
 	Decisions     *ebpf.Map `ebpf:"decisions"`
+	Detours       *ebpf.Map `ebpf:"detours"`
 	DirectHosts   *ebpf.Map `ebpf:"direct_hosts"`
 	DirectPorts   *ebpf.Map `ebpf:"direct_ports"`
 	Frontends     *ebpf.Map `ebpf:"frontends"`
@@ -379,6 +381,7 @@ func (m *bpfMaps) Close() error {
 		m.Carried,
 		m.Choices,
 		m.Decisions,
+		m.Detours,
 		m.DirectHosts,
 		m.DirectPorts,
 		m.Frontends,

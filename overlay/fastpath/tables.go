@@ -51,7 +51,7 @@ func (m *bpfMaps) byName() map[string]*ebpf.Map {
 		"frontends": m.Frontends, "slots": m.Slots, "lease": m.Lease, "hops": m.Hops, "carried": m.Carried,
 		"choices": m.Choices, "direct_hosts": m.DirectHosts, "direct_ports": m.DirectPorts, "vteps6": m.Vteps6,
 		"silent_since": m.SilentSince, "silent_nodes": m.SilentNodes, "decisions": m.Decisions,
-		"syn_counts": m.SynCounts, "outer_ids": m.OuterIds}
+		"syn_counts": m.SynCounts, "outer_ids": m.OuterIds, "detours": m.Detours}
 }
 
 // openMaps opens the maps that are pinned in dir, or creates and pins them.

@@ -17,6 +17,7 @@
 //	hops (in nexthop.h)           route cache                                        eBPF
 //	decisions, syn_counts         cache of connections, in decisions.h               eBPF
 //	outer_ids (in vxlan.h)        counters for the outer IPv4 ID                     eBPF
+//	detours (in vxlan.h)          flows that briefly use the VXLAN device            eBPF
 //	silent_* (in silence.h)       nodes that leave SYNs unanswered                   eBPF
 
 // address is an IPv6 address, or an IPv4-mapped address (::ffff:0:0/96).

@@ -232,3 +232,22 @@ static __always_inline bool vxlan_decap(struct __sk_buff *skb, bool clear_gso_tu
 	bpf_csum_level(skb, BPF_CSUM_LEVEL_DEC); // the outer of the two checksums that the NIC verified is gone
 	return true;
 }
+
+// Before Linux 7.1, the VXLAN device receives the GSO packets that vxlan_decap rejects. The device queues them until
+// the NIC's batch has ended, so later packets of the flow must take the same detour, or they would arrive first.
+#define DETOUR_NS 20000000 // two ticks of the slowest coarse clock
+#define DETOURS 1024
+
+// detours contains the end of a flow's detour by outer source port, in ns since boot, or 0. Flows may share an element.
+struct {
+	__uint(type, BPF_MAP_TYPE_ARRAY);
+	__uint(max_entries, DETOURS);
+	__type(key, __u32);
+	__type(value, __u64);
+} detours SEC(".maps");
+
+static __always_inline __u64 *detour_of(const struct tunnel *t)
+{
+	__u32 index = bpf_ntohs(t->udp.source) % DETOURS;
+	return bpf_map_lookup_elem(&detours, &index);
+}
