@@ -1,7 +1,8 @@
 // Verification of TCP and UDP checksums.
 //
 // WireGuard marks all checksums of a decrypted packet as verified, and the receiving task trusts that mark. A client's
-// packet must therefore be verified before it enters the overlay. In the slow path, conntrack does that.
+// packet must therefore be verified before it enters the overlay, and a reply before it enters a VPN to the client. In
+// the slow path, conntrack does that.
 
 #define CHECKSUM_CHUNK 128
 #define MAX_CHECKSUM_CHUNKS 128 // more than a jumbo frame

@@ -255,6 +255,10 @@ static __always_inline struct next_hop *find_client(struct __sk_buff *skb, __u32
 	return verdict == CT_FAST_PATH ? hop : NULL;
 }
 
+// forward_reply returns this instead of TC_ACT_REDIRECT if the client of the routing mesh may be behind WireGuard. Its
+// caller verifies the checksum, because the stack has no room for both functions.
+#define REDIRECT_IF_INTACT (TC_ACT_VALUE_MAX + 1)
+
 // forward_reply reverses the DNAT of a task's packet and sends it to the client. The packet is still encapsulated if
 // l3_off exceeds ETH_HLEN.
 static __always_inline int forward_reply(struct __sk_buff *skb, __u32 l3_off, bool host_mode, bool ipv6)
@@ -273,7 +277,8 @@ static __always_inline int forward_reply(struct __sk_buff *skb, __u32 l3_off, bo
 	if (!nat_packet(skb, ETH_HLEN, &p, &reply, ipv6))
 		return TC_ACT_SHOT;
 	count_packet(&c, DIR_REPLY, skb->len - ETH_HLEN);
-	return send_to_next_hop(skb, hop, ipv6);
+	int action = send_to_next_hop(skb, hop, ipv6);
+	return !host_mode && is_layer3_link(hop->ifindex) && action == TC_ACT_REDIRECT ? REDIRECT_IF_INTACT : action;
 }
 
 // These are not inlined, so that each has its own stack frame. A frame and its caller's frame share 512 bytes.
@@ -322,7 +327,10 @@ static __always_inline int from_client(struct __sk_buff *skb, bool ipv6)
 // forward_mesh_reply calls forward_reply for a frame of any EtherType that is addressed to the load balancer.
 static __always_inline int forward_mesh_reply(struct __sk_buff *skb, __u32 l3_off, __be16 type)
 {
-	if (type == ether_type(false))
-		return mesh_reply4(skb, l3_off);
-	return type == ether_type(true) ? mesh_reply6(skb, l3_off) : TC_ACT_UNSPEC;
+	if (type != ether_type(false) && type != ether_type(true))
+		return TC_ACT_UNSPEC;
+	int action = type == ether_type(true) ? mesh_reply6(skb, l3_off) : mesh_reply4(skb, l3_off);
+	if (action != REDIRECT_IF_INTACT)
+		return action;
+	return has_valid_checksum(skb) ? TC_ACT_REDIRECT : TC_ACT_SHOT;
 }

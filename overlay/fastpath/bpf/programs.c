@@ -51,7 +51,7 @@ char _license[] SEC("license") = "GPL";
 
 #include "maps.h"      // everything that is shared with Go: load-time constants, flags and maps
 #include "packet.h"    // header parsing, checksums and NAT
-#include "checksum.h"  // verification of the checksums of clients
+#include "checksum.h"  // verification of TCP and UDP checksums
 #include "vxlan.h"     // encapsulation and decapsulation
 #include "nexthop.h"   // cached FIB lookups, and transmission
 #include "silence.h"   // early detection of failed nodes

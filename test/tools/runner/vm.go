@@ -35,7 +35,7 @@ var machines = []machine{
 		{"./dataplane/returnpath", "^TestLab", ""},
 		{"./overlay/rtnl", rtnlFeatureTests, ""},
 		{"./overlay/fastpath", "^TestLabTrafficBypassesVXLANDevice$/^filters$/^programs_at_both$", ""},
-		{"./overlay/fastpath", "^TestLabVerifierAcceptsConntrackCode$", ""},
+		{"./overlay/fastpath", "^TestLab(VerifierAcceptsConntrackCode|EntryNode)$", ""},
 		{"./dataplane/socklb", "^TestLab(PeerAddresses|Suite)$/^(IPv.*|algorithms|sctp)$", ""},
 		{"./dataplane/sockdiag", "InTheKernel$", ""},
 		{"./node/volume", "^TestLab", ""},
