@@ -54,11 +54,18 @@ On a tunnel node, the same command reconnects the node and keeps its tasks.`
 			}
 			return err
 		}
-		info, err := docker.Client().Info(cmd.Context())
-		for _, warning := range info.Swarm.Warnings {
-			fmt.Fprintln(docker.Err(), warning)
+		return nil
+	}
+}
+
+// printSwarmWarnings makes the commands print the warnings of docker info about the swarm after they succeed.
+func printSwarmWarnings(docker command.Cli, commands ...*cobra.Command) {
+	for _, cmd := range commands {
+		cmd.PostRunE = func(cmd *cobra.Command, _ []string) error {
+			info, err := docker.Client().Info(cmd.Context())
+			printLines(docker.Err(), "", info.Swarm.Warnings)
+			return err
 		}
-		return err
 	}
 }
 

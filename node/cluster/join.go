@@ -316,8 +316,16 @@ func (m *member) awaitReady(ctx context.Context) error {
 				"Use the \"docker info\" command to see the current swarm status of your node.",
 		)
 	}
+	select { // the client's next request is for the warnings about these networks
+	case <-m.hasNetworks:
+	case <-time.After(networksTimeout):
+	case <-ctx.Done():
+	}
 	return nil
 }
+
+// networksTimeout limits the wait for an ingress network that the leader cannot allocate.
+const networksTimeout = 5 * time.Second
 
 func withPort(addr string) string {
 	if _, _, err := net.SplitHostPort(addr); err == nil {

@@ -56,6 +56,8 @@ type member struct {
 	mu          sync.Mutex
 	memberAgent MemberAgent // nil until the first assignment
 	ready       chan struct{}
+	// hasNetworks receives a value after each assignment that leaves the agent with no unallocated ingress network.
+	hasNetworks chan struct{}
 	// obstacle gets the reason why the node's network has not started. The node keeps trying.
 	obstacle chan error
 }
@@ -142,8 +144,22 @@ func (m *member) assign(ctx context.Context, a api.Assignment) error {
 	if err := m.memberAgent.Agent().Apply(a); err != nil {
 		return err
 	}
+	m.noteNetworks()
 	m.followAssignment(a)
 	return nil
+}
+
+// noteNetworks signals hasNetworks. The leader allocates the ingress network just after it has created the cluster.
+func (m *member) noteNetworks() {
+	for _, n := range m.memberAgent.Agent().Assigned().Networks {
+		if n.Spec.Ingress && n.VNI == 0 {
+			return
+		}
+	}
+	select {
+	case m.hasNetworks <- struct{}{}:
+	default:
+	}
 }
 
 // followAssignment passes on what an assignment contains besides tasks: keys, the certificate authority, the other
@@ -291,7 +307,7 @@ func (n *Node) newMember(state *State, creds *ca.Credentials) (*member, error) {
 	}
 	m := &member{
 		node: n, state: state, source: ca.NewSource(creds), endpointKey: key, ready: make(chan struct{}),
-		obstacle:    make(chan error, 1),
+		obstacle: make(chan error, 1), hasNetworks: make(chan struct{}, 1),
 		desiredRole: newLatest[swarm.NodeRole](), authority: newLatest[*api.Cluster](),
 	}
 	if err := m.newTunnel(); err != nil {

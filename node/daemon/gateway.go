@@ -10,6 +10,7 @@ import (
 	"shoal/control/alloc"
 	"shoal/control/api/problem"
 	"shoal/internal/durable"
+	"shoal/node/agent"
 	"shoal/node/plan"
 	"shoal/overlay/vxlan"
 )
@@ -153,4 +154,21 @@ func (d *Daemon) hostLinks() (vxlan.HostLinks, error) {
 	}
 	links, err := kernel.HostLinks()
 	return links, errors.Join(err, kernel.Close())
+}
+
+// subnetWarnings names the node's overlay networks that overlap the host's addresses or routes. The syncer reports the
+// same overlaps, but only some time after a join.
+func (d *Daemon) subnetWarnings() (warnings []string) {
+	member := d.cluster.Parts().MemberAgent
+	if member == nil {
+		return nil
+	}
+	links, err := d.hostLinks()
+	if err != nil {
+		return []string{"WARNING: failed to check for overlapping subnets: " + err.Error()}
+	}
+	for _, message := range plan.NetworkOverlaps(agent.List(member.Agent().Assigned().Networks), links) {
+		warnings = append(warnings, "WARNING: "+message)
+	}
+	return warnings
 }

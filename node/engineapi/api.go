@@ -26,6 +26,8 @@ type Config struct {
 	Runtime *agent.Containers
 	// Swarm returns the node's role in the cluster, from memory.
 	Swarm func() swarm.Info
+	// SwarmWarnings returns further warnings that are too expensive for Swarm. It may be nil.
+	SwarmWarnings func() []string
 	// Tasks returns nil on a node without tasks.
 	Tasks func() containers.Tasks
 	// Standalone has the containers that belong to no service.

@@ -126,6 +126,9 @@ func (a *API) info(w http.ResponseWriter, r *http.Request, _ map[string]string) 
 		Labels:          engineLabels(own.Labels), GenericResources: own.GenericResources, Warnings: own.Warnings,
 		CDISpecDirs: []string{},
 	}
+	if a.cfg.SwarmWarnings != nil {
+		info.Swarm.Warnings = append(info.Swarm.Warnings, a.cfg.SwarmWarnings()...)
+	}
 	if own.NVIDIARuntime || info.DefaultRuntime == "nvidia" { // installers take this entry as proof of a GPU
 		info.Runtimes["nvidia"] = info.Runtimes["runc"]
 	}

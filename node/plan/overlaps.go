@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 
+	"shoal/control/api"
 	"shoal/overlay/vxlan"
 )
 
@@ -35,15 +36,30 @@ func FindOverlaps(self Self, networks []vxlan.Network, links vxlan.HostLinks, na
 					"interface another address", meshHost.Masked(), addr))
 			}
 		}
-		for _, subnet := range n.Subnets {
-			other := overlap(subnet, links)
-			if other == "" || subnet.Addr().IsLinkLocalUnicast() { // the self-test's network has no tasks
-				continue
-			}
-			out.Networks = append(out.Networks, fmt.Sprintf("subnet %s of network %s overlaps %s, so its tasks "+
-				"cannot connect to hosts in that subnet: re-create the network with another --subnet",
-				subnet, name(n.ID), other))
+		out.Networks = append(out.Networks, subnetOverlaps(n.Subnets, links, func() string { return name(n.ID) })...)
+	}
+	return out
+}
+
+// NetworkOverlaps returns Overlaps.Networks for networks that the node may not have set up yet.
+func NetworkOverlaps(networks []*api.Network, links vxlan.HostLinks) (out []string) {
+	links = links.External(GatewayBridge)
+	for _, n := range networks {
+		if n.VNI != 0 { // a macvlan or ipvlan network shares the host's subnet on purpose
+			out = append(out, subnetOverlaps(subnets(n), links, n.ObjectName)...)
 		}
+	}
+	return out
+}
+
+func subnetOverlaps(subnets []netip.Prefix, links vxlan.HostLinks, name func() string) (out []string) {
+	for _, subnet := range subnets {
+		other := overlap(subnet, links)
+		if other == "" || subnet.Addr().IsLinkLocalUnicast() { // the self-test's network has no tasks
+			continue
+		}
+		out = append(out, fmt.Sprintf("subnet %s of network %s overlaps %s, so its tasks cannot connect to hosts in "+
+			"that subnet: re-create the network with another --subnet", subnet, name(), other))
 	}
 	return out
 }
