@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"syscall"
+	"time"
 
 	"shoal/test/framework/lab"
 )
@@ -45,6 +46,16 @@ var faults = map[string]fault{
 	"partition":  {inject: inLab((*lab.Lab).Unplug)},
 	"full-disk":  {inject: (*cluster).fillDisk, failsTasks: true},
 	"jump-clock": {inject: (*cluster).jumpClock},
+
+	"slow-link":    {inject: shapeLink(lab.Link{Delay: 800 * time.Millisecond})},
+	"narrow-link":  {inject: shapeLink(lab.Link{Rate: 1000, Queue: 256})},
+	"lossy-link":   {inject: shapeLink(lab.Link{Loss: 25})},
+	"corrupt-link": {inject: shapeLink(lab.Link{Corruption: 10})},
+	"slow-cpu":     {inject: func(c *cluster, _ context.Context, h lab.Host) error { return c.Lab.LimitCPU(h, 0.05) }},
+}
+
+func shapeLink(link lab.Link) func(*cluster, context.Context, lab.Host) error {
+	return func(c *cluster, ctx context.Context, h lab.Host) error { return c.Lab.ShapeLink(ctx, h, link) }
 }
 
 func inLab(inject func(*lab.Lab, context.Context, lab.Host) error) func(*cluster, context.Context, lab.Host) error {

@@ -30,7 +30,7 @@ func (l *Lab) Down(ctx context.Context) error {
 	for _, h := range l.Hosts() {
 		list, err := l.hostProcesses(h)
 		sockets := socketsOf(list)
-		errs = append(errs, err, killAll(ctx, list...), removeFiles(sockets))
+		errs = append(errs, err, l.LimitCPU(h, 0), killAll(ctx, list...), removeFiles(sockets), l.wire(h).stop(ctx))
 	}
 	errs = append(errs, l.unmount(l.cfg.Dir))
 	errs = append(errs, l.removeNetwork(ctx))
@@ -151,6 +151,10 @@ func cgroups(namespace string) []string {
 		// Glob fails only for a malformed pattern, and these are constant.
 		matches, _ := filepath.Glob(filepath.Join(pattern, namespace))
 		found = append(found, matches...)
+	}
+	quota, _ := Host{Namespace: namespace}.quotaCgroup()
+	if _, err := os.Stat(quota); err == nil {
+		found = append(found, quota)
 	}
 	return found
 }

@@ -189,12 +189,12 @@ func (l *Lab) Renumber(ctx context.Context, h Host, n int) (netip.Addr, error) {
 
 // Offline disconnects a public host, or a host's whole home, from the lab's subnet. All links keep their carrier.
 func (l *Lab) Offline(ctx context.Context, h Host) error {
-	return script(ctx, fmt.Sprintf("ip -n %s link set %s nomaster", l.lan(), h.internetPort()))
+	return script(ctx, fmt.Sprintf("ip -n %s link set %s nomaster", l.lan(), l.subnetPort(h)))
 }
 
 // Online reverts Offline.
 func (l *Lab) Online(ctx context.Context, h Host) error {
-	return script(ctx, fmt.Sprintf("ip -n %s link set %s master br0", l.lan(), h.internetPort()))
+	return script(ctx, fmt.Sprintf("ip -n %s link set %s master br0", l.lan(), l.subnetPort(h)))
 }
 
 // Block drops all packets between two hosts of one home, or else between their internet connections. It requires
@@ -207,7 +207,7 @@ func (l *Lab) Unblock(ctx context.Context, a, b Host) error {
 }
 
 func (l *Lab) changeBlocked(ctx context.Context, verb string, a, b Host) error {
-	x, y := a.internetPort(), b.internetPort()
+	x, y := l.subnetPort(a), l.subnetPort(b)
 	if x == y {
 		x, y = a.Name, b.Name
 	}

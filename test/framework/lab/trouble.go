@@ -21,6 +21,12 @@ func (l *Lab) hostProcesses(h Host) ([]process, error) {
 	if err != nil {
 		return nil, err
 	}
+	daemons, err := h.daemonProcesses()
+	return append(daemons, list...), err
+}
+
+// daemonProcesses returns a host's daemon and its helper processes.
+func (h Host) daemonProcesses() ([]process, error) {
 	servers, err := h.helpers(resolverCommand, proxyCommand, vrrpCommand)
 	if err != nil {
 		return nil, err
@@ -29,7 +35,7 @@ func (l *Lab) hostProcesses(h Host) ([]process, error) {
 	if err != nil {
 		return nil, err
 	}
-	list = slices.Concat(servers, tunnels, list)
+	list := slices.Concat(servers, tunnels)
 	if daemon, runs := readPidFile(h.pidFile()); runs {
 		list = append([]process{daemon}, list...)
 	}
@@ -184,7 +190,8 @@ func (l *Lab) Unplug(ctx context.Context, h Host) error { return l.setLink(ctx, 
 // Plug sets a host's link up.
 func (l *Lab) Plug(ctx context.Context, h Host) error { return l.setLink(ctx, h, "up") }
 
-// Heal sets every link up, resumes frozen processes, starts stopped daemons and waits until all nodes are ready.
+// Heal sets every link up, reverts ShapeLink and LimitCPU, resumes frozen processes, starts stopped daemons and
+// waits until all nodes are ready.
 func (l *Lab) Heal(ctx context.Context) error {
 	if err := l.startContainerd(ctx); err != nil {
 		return err
@@ -193,7 +200,7 @@ func (l *Lab) Heal(ctx context.Context) error {
 		if err := l.Plug(ctx, h); err != nil {
 			return err
 		}
-		if err := l.Thaw(h); err != nil {
+		if err := errors.Join(l.Thaw(h), l.ShapeLink(ctx, h, Link{}), l.LimitCPU(h, 0)); err != nil {
 			return err
 		}
 	}

@@ -23,7 +23,7 @@ const usage = `usage: labctl [-dir DIR] COMMAND
      [-no-cluster] [-router] [-nat KIND,...]
                            Create the lab and wait until it is ready
   down                     Remove the lab and check that nothing is left
-  heal                     Restart failed hosts and daemons, and wait until they are ready
+  heal                     Restore links and CPUs, restart failed hosts and daemons, and wait until they are ready
   status                   List the hosts
   cut HOST                 Cut the power: disconnect the host and kill its daemon and tasks
   stop HOST, kill HOST     Stop or kill the daemon, and leave the tasks running
@@ -34,6 +34,9 @@ const usage = `usage: labctl [-dir DIR] COMMAND
   renumber HOST N          Give the host's router the Nth address of the subnet
   block HOST PEER, unblock HOST PEER
                            Drop or allow the packets between two hosts (requires -nat)
+  link HOST [-delay DURATION] [-loss PERCENT] [-corrupt BITS_PER_MB] [-rate KBIT] [-queue KB]
+                           Degrade each direction of the host's or its home's link, or restore it without options
+  cpu HOST CORES           Limit the CPU time of the daemon and its helper processes, or remove the limit with 0
   exec HOST -- COMMAND     Run a command in the host's network namespace
 `
 
@@ -84,11 +87,11 @@ func run(ctx context.Context, dir string, args []string) error {
 func checkSurplus(args []string) error {
 	most := 2 // with the name of a host
 	switch args[0] {
-	case "exec":
+	case "exec", "link":
 		return nil
 	case "down", "heal", "status":
 		most = 1
-	case "renumber", "block", "unblock":
+	case "renumber", "block", "unblock", "cpu":
 		most = 3
 	}
 	if len(args) > most {
@@ -108,6 +111,10 @@ func onHost(ctx context.Context, l *lab.Lab, args []string) error {
 	switch args[0] {
 	case "exec":
 		return execute(ctx, h, args[2:])
+	case "link":
+		return shapeLink(ctx, l, h, args[2:])
+	case "cpu":
+		return limitCPU(l, h, strings.Join(args[2:], ""))
 	case "renumber":
 		return renumber(ctx, l, h, strings.Join(args[2:], ""))
 	case "block", "unblock":

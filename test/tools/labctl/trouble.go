@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"slices"
 	"strconv"
@@ -39,6 +40,40 @@ func renumber(ctx context.Context, l *lab.Lab, h lab.Host, number string) error 
 		return err
 	}
 	return say("%s: the public address is %s", h.Name, address)
+}
+
+func shapeLink(ctx context.Context, l *lab.Lab, h lab.Host, args []string) error {
+	var link lab.Link
+	flags := flag.NewFlagSet("link", flag.ExitOnError)
+	flags.DurationVar(&link.Delay, "delay", 0, "half of the round-trip time")
+	flags.Float64Var(&link.Loss, "loss", 0, "percentage of lost packets")
+	flags.IntVar(&link.Corruption, "corrupt", 0, "flipped bits per megabyte")
+	flags.IntVar(&link.Rate, "rate", 0, "bandwidth in kbit/s")
+	flags.IntVar(&link.Queue, "queue", 0, "kilobytes that may wait for the bandwidth (default 64)")
+	if err := flags.Parse(args); err != nil {
+		return err
+	}
+	if flags.NArg() > 0 {
+		return fmt.Errorf("link: unexpected argument %q", flags.Arg(0))
+	}
+	if err := l.ShapeLink(ctx, h, link); err != nil {
+		return err
+	}
+	return say("%s: the link is %+v", h.Name, link)
+}
+
+func limitCPU(l *lab.Lab, h lab.Host, number string) error {
+	cores, err := strconv.ParseFloat(number, 64)
+	if err != nil {
+		return fmt.Errorf("cpu takes a host and a number of cores: %w", err)
+	}
+	if err := l.LimitCPU(h, cores); err != nil {
+		return err
+	}
+	if cores == 0 {
+		return say("%s: no CPU limit", h.Name)
+	}
+	return say("%s: limited to %v cores", h.Name, cores)
 }
 
 // block runs the command block or unblock.
