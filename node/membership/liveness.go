@@ -54,6 +54,10 @@ const answerValidity = 1500 * time.Millisecond
 // while it has too little processor time itself.
 const machineValidity = 3 * time.Second
 
+// answerRoundTrips extends both validities until the next answer can arrive: one round trip to the machine, one on the
+// overlay, and a margin.
+const answerRoundTrips = 3
+
 // Liveness returns what gossip knows of a node whose heartbeats the managers miss. It also sends the node a ping,
 // whose answer the next call sees.
 func (p *Membership) Liveness(nodeID string) dispatch.Liveness {
@@ -63,16 +67,17 @@ func (p *Membership) Liveness(nodeID string) dispatch.Liveness {
 		host = nodes[i].Status.Addr
 	}
 	last, state := p.gossip.LastAnswer(nodeID, host)
+	inTransit := answerRoundTrips * last.RoundTrip
 	switch {
 	case state == gossip.Left:
 		return dispatch.Left
 	case state == gossip.Alive && p.gossip.IsOverloaded(): // pings are late, but gossip still detects a failed machine
 		return dispatch.Overloaded
-	case time.Since(last.Pinged) < answerValidity:
+	case time.Since(last.Pinged) < answerValidity+inTransit:
 		return dispatch.Reachable
-	case time.Since(last.Machine) < machineValidity && last.NoOverlay:
+	case time.Since(last.Machine) < machineValidity+inTransit && last.NoOverlay:
 		return dispatch.Rebooted
-	case time.Since(last.Machine) < machineValidity:
+	case time.Since(last.Machine) < machineValidity+inTransit:
 		return dispatch.Restarting
 	case state == gossip.Alive:
 		return dispatch.Suspected

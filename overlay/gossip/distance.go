@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"shoal/internal/roundtrip"
 )
 
 // memberlist has one probe timeout for all members, and its configuration must not change while it runs. However, it
@@ -27,54 +27,17 @@ const (
 	// streamRoundTrips is how long a probe takes on a new stream, with a margin. probeRoundTrips is the additional time
 	// for a distant member, which also covers retransmissions.
 	streamRoundTrips, probeRoundTrips = 4, 6
-	// roundTripMax bounds a measurement.
-	roundTripMax = 3 * time.Second
-	// samplesKept is the number of measurements per address.
-	samplesKept = 3
 )
 
-// roundTrips holds the latest round-trip times of at most answersMax gossip addresses.
-type roundTrips struct {
-	mu      sync.Mutex
-	samples map[string][]time.Duration
-}
-
-func (r *roundTrips) add(addr string, took time.Duration) {
-	if took >= roundTripMax {
-		return
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.samples == nil || len(r.samples) >= answersMax {
-		r.samples = map[string][]time.Duration{}
-	}
-	samples := append(r.samples[addr], took)
-	r.samples[addr] = samples[max(0, len(samples)-samplesKept):]
-}
-
-// to returns the round-trip time to an address, or 0 if it is unknown. Load only adds time, so the shortest counts.
-func (r *roundTrips) to(addr string) time.Duration {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if len(r.samples[addr]) == 0 {
-		return 0
-	}
-	return slices.Min(r.samples[addr])
-}
-
-// longest is like to, but follows a longer path or a full queue after one measurement.
-func (r *roundTrips) longest(addr string) time.Duration {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return slices.Max(append([]time.Duration{0}, r.samples[addr]...))
-}
+// roundTrips contains the round-trip times by gossip address.
+type roundTrips struct{ roundtrip.Table }
 
 // AckPayload implements memberlist.PingDelegate.
 func (*roundTrips) AckPayload() []byte { return nil }
 
 // NotifyPingComplete implements memberlist.PingDelegate. memberlist calls it only for responses within ProbeTimeout.
 func (r *roundTrips) NotifyPingComplete(member *memberlist.Node, took time.Duration, _ []byte) {
-	r.add(member.Address(), took)
+	r.Add(member.Address(), took)
 }
 
 // probingTransport is the transport as memberlist uses it.
@@ -90,7 +53,12 @@ func (t probingTransport) DialAddressTimeout(to memberlist.Address, timeout time
 	supported := g.members[to.Name].probes
 	g.mu.Unlock()
 	if !supported || timeout >= g.pace.StreamTimeout {
-		return t.transport.DialAddressTimeout(to, timeout)
+		extra := streamRoundTrips * t.roundTrips.Longest(to.Addr)
+		conn, err := t.transport.DialAddressTimeout(to, timeout+extra)
+		if err != nil {
+			return nil, err
+		}
+		return withLaterDeadline{conn, extra}, nil
 	}
 	own, other := net.Pipe()
 	go g.forwardProbe(own, to)
@@ -102,9 +70,19 @@ func (t *transport) connect(ctx context.Context, addr string) (net.Conn, error) 
 	began := time.Now()
 	conn, err := t.cfg.Sockets.Dial(ctx, "tcp", addr)
 	if err == nil {
-		t.roundTrips.add(addr, time.Since(began))
+		t.roundTrips.Add(addr, time.Since(began))
 	}
 	return conn, err
+}
+
+type withLaterDeadline struct {
+	net.Conn
+	extra time.Duration
+}
+
+// SetDeadline extends memberlist's deadline.
+func (c withLaterDeadline) SetDeadline(at time.Time) error {
+	return c.Conn.SetDeadline(at.Add(c.extra))
 }
 
 type withoutDeadline struct{ net.Conn }
@@ -129,7 +107,7 @@ func (g *Gossip) forwardProbe(pipe net.Conn, to memberlist.Address) {
 		}
 	}()
 	timeout := g.pace.ProbeInterval - g.pace.ProbeTimeout
-	if roundTrip := g.net.roundTrips.longest(to.Addr); streamRoundTrips*roundTrip > timeout {
+	if roundTrip := g.net.roundTrips.Longest(to.Addr); streamRoundTrips*roundTrip > timeout {
 		if g.awaitOnTime(done, 2*roundTrip) {
 			return
 		}
@@ -138,7 +116,7 @@ func (g *Gossip) forwardProbe(pipe net.Conn, to memberlist.Address) {
 	// The member's kernel accepts a connection even while its daemon waits for a CPU.
 	var accepted atomic.Bool
 	go func() {
-		ctx, cancel := context.WithTimeout(g.ctx, roundTripMax)
+		ctx, cancel := context.WithTimeout(g.ctx, roundtrip.Max)
 		defer cancel()
 		accepted.Store(g.net.knock(ctx, to.Addr) == nil)
 	}()
@@ -159,9 +137,9 @@ func (g *Gossip) sendProbe(to memberlist.Address, probe []byte) []byte {
 	if err != nil || kind != kindProbed {
 		return nil
 	}
-	took, roundTrip := time.Since(began), g.net.roundTrips.longest(to.Addr)
+	took, roundTrip := time.Since(began), g.net.roundTrips.Longest(to.Addr)
 	if took < roundTrip {
-		g.net.roundTrips.add(to.Addr, took)
+		g.net.roundTrips.Add(to.Addr, took)
 	}
 	g.net.delays.add(took - streamRoundTrips*roundTrip)
 	return response

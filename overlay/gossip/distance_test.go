@@ -101,3 +101,27 @@ func TestOutageIsDetectedAtAnyDistance(t *testing.T) {
 		})
 	}
 }
+
+// A sudden delay of seconds looks like an outage at first. The members must reconnect, and then stay connected.
+func TestMembersAdaptToSlowLink(t *testing.T) {
+	for _, roundTrip := range []time.Duration{1600 * time.Millisecond, 2500 * time.Millisecond} {
+		runVirtual(t, roundTrip.String(), func(t *testing.T) {
+			c, w, v := wanCluster(t, 0, 1, 2)
+			w.change(func() { w.offline = c.nodes[1].ip })
+			time.Sleep(time.Minute)
+			w.change(func() { w.offline, w.roundTrip, w.loss = netip.Addr{}, roundTrip, 0 })
+			time.Sleep(time.Minute)
+			v.failed.Store(0)
+			for i := range 60 {
+				last, state := c.nodes[0].LastAnswer("node1", "")
+				if state != Alive || i > 5 && time.Since(last.Pinged) > 3*last.RoundTrip {
+					t.Fatalf("after %d s, the member is %s with the answers %+v", i, state, last)
+				}
+				time.Sleep(time.Second)
+			}
+			if failed := v.failed.Load(); failed > 0 {
+				t.Errorf("%d false failures", failed)
+			}
+		})
+	}
+}

@@ -19,6 +19,8 @@ type Answers struct {
 	Machine time.Time
 	// NoOverlay is set if the machine did not respond on the overlay at that time. It was rebooted or replaced.
 	NoOverlay bool
+	// RoundTrip is the measured round-trip time to the node, or 0.
+	RoundTrip time.Duration
 }
 
 // pingState holds a node's last answers, and whether a ping is under way.
@@ -64,6 +66,7 @@ func (g *Gossip) LastAnswer(nodeID, host string) (last Answers, state MemberStat
 		a.asking = true
 		g.wg.Go(func() { g.ping(nodeID, to, a) })
 	}
+	a.last.RoundTrip = g.net.roundTrips.Shortest(addr)
 	return a.last, state
 }
 
@@ -77,8 +80,11 @@ func (g *Gossip) ping(nodeID string, to netip.AddrPort, a *pingState) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	a.asking = false
+	// memberlist's ping ignores a distant member's response. Such a member is alive only while it responds to probes.
+	_, alive := g.alive[nodeID]
+	distant := alive && g.net.roundTrips.Shortest(to.String()) >= g.pace.ProbeTimeout
 	switch {
-	case err == nil:
+	case err == nil, distant && machine && !noOverlay:
 		a.last.Pinged = time.Now()
 	case machine:
 		a.last.Machine, a.last.NoOverlay = time.Now(), noOverlay
@@ -96,14 +102,14 @@ const machineTimeout = 1200 * time.Millisecond
 // hasKernel reports whether a kernel answers connections to the address, whatever it answers. A machine without power
 // does not.
 func (g *Gossip) hasKernel(addr netip.AddrPort) bool {
-	ctx, cancel := context.WithTimeout(g.ctx, machineTimeout+g.net.roundTrips.to(addr.String()))
+	ctx, cancel := context.WithTimeout(g.ctx, machineTimeout+2*g.net.roundTrips.Longest(addr.String()))
 	defer cancel()
 	err := g.net.knock(ctx, addr.String())
 	return err == nil || errors.Is(err, syscall.ECONNREFUSED)
 }
 
 func (g *Gossip) lacksOverlay(nodeID string, addr netip.AddrPort) bool {
-	ctx, cancel := context.WithTimeout(g.ctx, machineTimeout+g.net.roundTrips.to(addr.String()))
+	ctx, cancel := context.WithTimeout(g.ctx, machineTimeout+2*g.net.roundTrips.Longest(addr.String()))
 	defer cancel()
 	return g.cfg.LacksOverlay != nil && g.cfg.LacksOverlay(ctx, nodeID)
 }

@@ -47,7 +47,7 @@ func (g *Gossip) checkSuspect(nodeID, addr string) {
 	ctx, stop := context.WithTimeout(g.ctx, suspectMax)
 	defer stop()
 	interval := g.pace.ProbeTimeout
-	if roundTrip := g.net.roundTrips.to(addr); roundTrip > 0 {
+	if roundTrip := g.net.roundTrips.Shortest(addr); roundTrip > 0 {
 		interval = attemptIntervalMin + roundTrip
 	}
 	for attempts := 0; ctx.Err() == nil; attempts++ {

@@ -4,6 +4,8 @@ import (
 	"net/netip"
 	"testing"
 	"time"
+
+	"shoal/internal/roundtrip"
 )
 
 // newUnprobedPair returns two members whose memberlist never probes in time to declare a failure.
@@ -38,8 +40,8 @@ func TestRespondingSuspectStaysUp(t *testing.T) {
 	_, own, other := newUnprobedPair(t)
 	addr := other.cfg.Bind.String()
 	check := func() {
-		for range samplesKept { // a distant member has long timeouts, which a busy test machine meets
-			own.net.roundTrips.add(addr, time.Second-1)
+		for range roundtrip.Samples { // a distant member has long timeouts, which a busy test machine meets
+			own.net.roundTrips.Add(addr, time.Second-1)
 		}
 		own.checkSuspect("node1", addr)
 	}

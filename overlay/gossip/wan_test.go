@@ -115,11 +115,11 @@ func (h *wanHost) WriteTo(b []byte, addr net.Addr) (int, error) {
 
 func (h *wanHost) Dial(ctx context.Context, _, addr string) (net.Conn, error) {
 	to := h.wan.host(addr)
+	var connected <-chan time.Time
 	for retry := time.Second; ; retry *= 2 {
 		there, synLost := h.wan.transit(h, to)
 		back, ackLost := h.wan.transit(to, h)
-		var connected <-chan time.Time
-		if !synLost && !ackLost {
+		if connected == nil && !synLost && !ackLost {
 			connected = time.After(there + back)
 		}
 		select {
@@ -128,7 +128,7 @@ func (h *wanHost) Dial(ctx context.Context, _, addr string) (net.Conn, error) {
 			server, far := net.Pipe()
 			go h.forward(to, near, far)
 			go to.forward(h, far, near)
-			to.streams <- wanConn{server, h.Addr()}
+			time.AfterFunc(there, func() { to.streams <- wanConn{server, h.Addr()} })
 			return wanConn{client, to.Addr()}, nil
 		case <-time.After(retry):
 		case <-ctx.Done():
