@@ -21,7 +21,7 @@ const (
 	reportWindow = 10 * time.Millisecond
 	// heartbeatTimeout bounds the wait for the response on a heartbeat connection, which the leader sends immediately.
 	// answerTimeout is the same for a heartbeat that is sent as a request, and may expire once. openTimeout bounds the
-	// wait for the beginning of a session.
+	// wait for the beginning of a session. These timeouts and commitTimeout grow with the round-trip time.
 	heartbeatTimeout = 3 * time.Second
 	answerTimeout    = 2 * time.Second
 	openTimeout      = 4 * time.Second
@@ -84,11 +84,12 @@ type Client struct {
 var errAbandoned = errors.New("the manager was reported as down")
 
 // Abandon ends the current session if it is with the manager at addr. Call it when another component has found that
-// manager to be gone: the client then looks for the leader before a report fails.
+// manager to be gone: the client then looks for the leader before a report fails. On a slow link, such a verdict is
+// unreliable and a new session takes many seconds, so only the heartbeats decide.
 func (c *Client) Abandon(addr string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.abandon != nil && c.manager == addr {
+	if c.abandon != nil && c.manager == addr && !c.RPC.IsSlow(addr) {
 		c.abandon(errAbandoned)
 	}
 }
@@ -211,7 +212,8 @@ func awaitRemoval(session context.Context, err error) error {
 // open requests a session. The leader sends its first message at once, so open gives up after openTimeout.
 func (c *Client) open(ctx context.Context, addr string) (*rpc.Stream, error) {
 	ctx, cancel := context.WithCancel(ctx)
-	late := time.AfterFunc(openTimeout, cancel)
+	timeout := c.sessions.Timeout(addr, openTimeout).Round(time.Millisecond)
+	late := time.AfterFunc(timeout, cancel)
 	request := api.SessionRequest{Pieces: true, Has: c.received.totals[:], Host: c.Host}
 	stream, err := c.sessions.Stream(ctx, addr, sessionPath, request)
 	if late.Stop() {
@@ -220,7 +222,7 @@ func (c *Client) open(ctx context.Context, addr string) (*rpc.Stream, error) {
 	if err == nil {
 		stream.Close()
 	}
-	return nil, fmt.Errorf("manager %s did not respond within %s: %w", addr, openTimeout, context.DeadlineExceeded)
+	return nil, fmt.Errorf("manager %s did not respond within %s: %w", addr, timeout, context.DeadlineExceeded)
 }
 
 func (c *Client) next(stream *rpc.Stream, into *api.Assignment) error {

@@ -31,7 +31,8 @@ func (s *heartbeatSender) send(ctx context.Context, r api.Report) error {
 		}
 	}
 	if s.conn != nil {
-		if err := s.conn.Send(r, heartbeatTimeout); !errors.Is(err, rpc.ErrTooLong) {
+		timeout := s.client.heartbeats.Timeout(s.addr, heartbeatTimeout)
+		if err := s.conn.Send(r, timeout); !errors.Is(err, rpc.ErrTooLong) {
 			return err
 		}
 	}

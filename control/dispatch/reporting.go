@@ -171,7 +171,7 @@ func (c *Client) newReport(source Source) api.Report {
 }
 
 func (c *Client) call(ctx context.Context, by *rpc.Client, timeout time.Duration, addr string, r api.Report) error {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := context.WithTimeout(ctx, by.Timeout(addr, timeout))
 	defer cancel()
 	r.Sent = time.Now().UTC()
 	return by.Call(ctx, addr, "POST", reportPath, r, nil)

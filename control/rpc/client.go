@@ -17,6 +17,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/ca"
+	"shoal/internal/roundtrip"
 )
 
 // Client calls the routes of managers. Connections are kept and shared; after the
@@ -27,11 +28,11 @@ type Client struct {
 	joins  *tls.Config // nil for a client with credentials
 	ctx    context.Context
 	cancel context.CancelFunc
-	// pingAfter is the silence after which a connection is pinged.
-	pingAfter time.Duration
 
-	pool  *Pool
-	conns Conns
+	roundTrips *roundTrips
+	// slowPool replaces pool on a slow link, because an HTTP/2 connection cannot change its ping timeout.
+	pool, slowPool *Pool
+	conns          Conns
 }
 
 // NewClient makes a client that shows the node's certificate and accepts only
@@ -45,21 +46,27 @@ func NewJoinClient(token ca.Token, dial DialFunc) *Client {
 }
 
 func newClient(source *ca.Source, joins *tls.Config, dial DialFunc) *Client {
-	c := &Client{dial: dial.OrDefault(), source: source, joins: joins, pingAfter: pingAfter}
-	c.pool = NewPool(source, c.newTransport)
+	c := &Client{dial: dial.OrDefault(), source: source, joins: joins}
+	c.pool, c.slowPool = c.newPool(pingAfter, pingTimeout), c.newPool(pingAfter, slowPingTimeout)
 	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.roundTrips = &roundTrips{Table: roundtrip.Table{MaxAge: roundTripAge}, ctx: c.ctx}
 	return c
 }
 
 // Clone returns a client for the same managers with connections of its own, so that its calls never wait behind the
-// bodies and streams of c. The caller closes it.
-func (c *Client) Clone() *Client { return newClient(c.source, c.joins, c.dial) }
+// bodies and streams of c. The caller closes it. It cannot dial after c is closed.
+func (c *Client) Clone() *Client {
+	clone := newClient(c.source, c.joins, c.dial)
+	clone.roundTrips = c.roundTrips
+	return clone
+}
 
 // CloneForSession is Clone for a caller that detects a dead manager with heartbeats. The connections are pinged rarely,
 // so the caller must replace the client after a heartbeat has failed.
 func (c *Client) CloneForSession() *Client {
 	clone := c.Clone()
-	clone.pingAfter = sessionPingAfter
+	clone.pool = clone.newPool(sessionPingAfter, slowPingTimeout)
+	clone.slowPool = clone.pool
 	return clone
 }
 
@@ -68,6 +75,7 @@ func (c *Client) Close() {
 	c.cancel()
 	c.conns.CloseAll()
 	c.pool.CloseIdleConnections()
+	c.slowPool.CloseIdleConnections()
 }
 
 // Call sends in (nil for no body) as JSON to a route of the manager at addr (host:port) and decodes the answer into
@@ -140,7 +148,11 @@ func (c *Client) send(ctx context.Context, addr, method, path string, in any) (*
 		return nil, fmt.Errorf("%s: %w", what, err)
 	}
 	req.Header.Set("Content-Type", "application/json")
-	res, err := c.pool.RoundTrip(req)
+	pool := c.pool
+	if c.IsSlow(addr) {
+		pool = c.slowPool
+	}
+	res, err := pool.RoundTrip(req)
 	var dial *net.OpError
 	if errors.As(err, &dial) && dial.Op == "dial" {
 		return nil, &NotSentError{unavailable(what, err)}
@@ -155,7 +167,11 @@ func (c *Client) send(ctx context.Context, addr, method, path string, in any) (*
 	return res, nil
 }
 
-func (c *Client) newTransport() *http.Transport {
+func (c *Client) newPool(pingAfter, pingTimeout time.Duration) *Pool {
+	return NewPool(c.source, func() *http.Transport { return c.newTransport(pingAfter, pingTimeout) })
+}
+
+func (c *Client) newTransport(pingAfter, pingTimeout time.Duration) *http.Transport {
 	t := &http.Transport{
 		DialTLSContext:     c.connect,
 		ForceAttemptHTTP2:  true,
@@ -163,7 +179,7 @@ func (c *Client) newTransport() *http.Transport {
 		DisableCompression: true,
 		IdleConnTimeout:    0, // the server closes idle connections
 		HTTP2: &http.HTTP2Config{
-			SendPingTimeout:  c.pingAfter,
+			SendPingTimeout:  pingAfter,
 			PingTimeout:      pingTimeout,
 			WriteByteTimeout: 2 * pingTimeout,
 		},
@@ -172,13 +188,13 @@ func (c *Client) newTransport() *http.Transport {
 	return t
 }
 
-// connect dials a manager and does the TLS handshake, each within dialTimeout.
+// connect dials a manager and does the TLS handshake.
 func (c *Client) connect(ctx context.Context, network, addr string) (net.Conn, error) {
 	raw, err := c.dialKept(ctx, network, addr)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout(addr, dialTimeout))
 	defer cancel()
 	if c.joins == nil {
 		return ca.Connect(ctx, raw, c.source, ca.ExpectedPeer{Role: swarm.NodeRoleManager}, protocolHTTP)
@@ -190,12 +206,12 @@ func (c *Client) connect(ctx context.Context, network, addr string) (net.Conn, e
 	return conn, nil
 }
 
-// dialKept dials within dialTimeout. Close ends the dial and the connection.
+// dialKept dials a manager. Close ends the dial and the connection.
 func (c *Client) dialKept(ctx context.Context, network, addr string) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(c.ctx, cancel)()
-	raw, err := c.dial(ctx, network, addr)
+	raw, err := c.dialMeasured(ctx, network, addr)
 	if err != nil {
 		return nil, err
 	}

@@ -19,7 +19,7 @@ const (
 
 // The timeouts and limits of the control port.
 const (
-	// dialTimeout bounds a client's dial, and its TLS handshake.
+	// dialTimeout bounds a client's dial, and its TLS handshake. Client.Timeout extends it.
 	dialTimeout = 2 * time.Second
 	// handshakeTimeout bounds the TLS handshake of an accepted connection, and the header of a request.
 	handshakeTimeout = 5 * time.Second
@@ -27,6 +27,9 @@ const (
 	// pingTimeout. Together they are how soon a dead peer is noticed.
 	pingAfter   = 2 * time.Second
 	pingTimeout = 2 * time.Second
+	// slowPingTimeout replaces pingTimeout on slow links, and where heartbeats detect a dead peer: in sessions and in
+	// the server.
+	slowPingTimeout = 15 * time.Second
 	// sessionPingAfter replaces pingAfter for a node's session, because heartbeats already detect a dead leader. A ping
 	// costs the leader more than a heartbeat. serverPingAfter is longer, so that only one side sends pings.
 	sessionPingAfter = 10 * time.Second

@@ -77,6 +77,8 @@ func nextHeartbeatLine(lines *bufio.Scanner) ([]byte, error) {
 
 // HeartbeatConn is a node's heartbeat connection to a manager. It is for one goroutine.
 type HeartbeatConn struct {
+	client *Client
+	addr   string
 	what   string
 	conn   *tls.Conn
 	lines  *bufio.Scanner
@@ -91,7 +93,7 @@ func (c *Client) DialHeartbeats(ctx context.Context, addr string) (*HeartbeatCon
 	if err != nil {
 		return nil, unavailable(what, err)
 	}
-	limited, cancel := context.WithTimeout(ctx, dialTimeout)
+	limited, cancel := context.WithTimeout(ctx, c.Timeout(addr, dialTimeout))
 	defer cancel()
 	// An older manager selects HTTP/2. Without that choice, its rejection would look like any failed handshake.
 	conn, err := ca.Connect(limited, raw, c.source, ca.ExpectedPeer{Role: swarm.NodeRoleManager},
@@ -104,7 +106,9 @@ func (c *Client) DialHeartbeats(ctx context.Context, addr string) (*HeartbeatCon
 		return nil, fmt.Errorf("%s: %w", what, errors.ErrUnsupported)
 	}
 	unbind := context.AfterFunc(ctx, func() { conn.NetConn().Close() })
-	return &HeartbeatConn{what: what, conn: conn, lines: newHeartbeatScanner(conn), unbind: unbind}, nil
+	return &HeartbeatConn{
+		client: c, addr: addr, what: what, conn: conn, lines: newHeartbeatScanner(conn), unbind: unbind,
+	}, nil
 }
 
 // Send sends a heartbeat as JSON, and waits at most timeout for the response. It returns the receiver's error with its
@@ -117,7 +121,8 @@ func (h *HeartbeatConn) Send(heartbeat any, timeout time.Duration) error {
 	if len(line) >= maxHeartbeat {
 		return fmt.Errorf("%s: line of %d bytes: %w", h.what, len(line), ErrTooLong)
 	}
-	if err := h.conn.SetDeadline(time.Now().Add(timeout)); err != nil {
+	sent := time.Now()
+	if err := h.conn.SetDeadline(sent.Add(timeout)); err != nil {
 		return unavailable(h.what, err)
 	}
 	if _, err := h.conn.Write(append(line, '\n')); err != nil {
@@ -128,6 +133,7 @@ func (h *HeartbeatConn) Send(heartbeat any, timeout time.Duration) error {
 		return unavailable(h.what, err)
 	}
 	if len(response) == 0 {
+		h.client.roundTrips.Add(h.addr, time.Since(sent))
 		return nil
 	}
 	var body errorBody

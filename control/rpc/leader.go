@@ -36,7 +36,7 @@ type LeaderRequest struct {
 	In, Out any
 	// Timeout is how long the search goes on. The last attempt may end later.
 	Timeout time.Duration
-	// Attempt bounds one attempt. Without it, the answer may take any time.
+	// Attempt bounds one attempt on a LAN. Without it, the answer may take any time.
 	Attempt time.Duration
 	// Again reports whether an error may disappear in a moment, so that the search goes on.
 	Again func(error) bool
@@ -70,7 +70,7 @@ func (c *Client) AskLeader(ctx context.Context, r LeaderRequest) (answered bool,
 func (c *Client) attempt(ctx context.Context, addr string, r LeaderRequest) error {
 	if r.Attempt > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, r.Attempt)
+		ctx, cancel = context.WithTimeout(ctx, c.Timeout(addr, r.Attempt))
 		defer cancel()
 	}
 	return c.Call(ctx, addr, http.MethodPost, r.Path, r.In, r.Out)

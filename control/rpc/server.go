@@ -102,7 +102,7 @@ func (s *Server) newTLSConfig(more ...string) *tls.Config {
 }
 
 func (s *Server) newHTTP(idle time.Duration, h2 *http.HTTP2Config) *ConnServer {
-	h2.PingTimeout, h2.WriteByteTimeout = pingTimeout, lineTimeout
+	h2.PingTimeout, h2.WriteByteTimeout = slowPingTimeout, lineTimeout
 	server := &http.Server{
 		Handler:           http.HandlerFunc(s.serveHTTP),
 		Protocols:         new(http.Protocols),
