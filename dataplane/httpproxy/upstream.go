@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -56,7 +57,7 @@ type upstream struct {
 	// until expectedUntil.
 	failure       error
 	expectedUntil time.Time
-	// latency is the duration of the last successful probe. It extends dialTimeout for a distant node.
+	// latency is a moving average of the time to connect. It extends dialTimeout for a distant node.
 	latency time.Duration
 	// sessions saves most full TLS handshakes, which the short upstreamIdleTimeout would make frequent.
 	sessions tls.ClientSessionCache
@@ -149,6 +150,7 @@ func (u *upstream) dial() (none upstreamConn, _ error) {
 	u.pool.mu.Lock()
 	timeout := dialTimeout + 2*u.latency
 	u.pool.mu.Unlock()
+	began := time.Now()
 	c, err := u.connect(timeout)
 	u.connsMu.Lock()
 	draining := u.draining()
@@ -168,6 +170,9 @@ func (u *upstream) dial() (none upstreamConn, _ error) {
 		u.suspend(dialError{err})
 		return none, dialError{err}
 	}
+	u.pool.mu.Lock()
+	defer u.pool.mu.Unlock()
+	u.latency = (u.latency + time.Since(began)) / 2
 	return c, nil
 }
 
@@ -213,10 +218,16 @@ func (u *upstream) suspend(cause error) {
 func (u *upstream) probe(expectedUntil time.Time) {
 	connected, end := make(chan time.Duration, 1), time.After(startTimeout+probeTimeout)
 	var latency time.Duration
+	var waiting atomic.Bool
 	for probing := true; probing; {
 		go func() {
+			timeout := probeTimeout
+			if waiting.CompareAndSwap(false, true) { // one probe at a time waits long enough for a slow link
+				defer waiting.Store(false)
+				timeout = silentWait
+			}
 			began := time.Now()
-			if c, err := u.connect(probeTimeout); err == nil {
+			if c, err := u.connect(timeout); err == nil {
 				_ = c.Close() // nothing was sent
 				select {
 				case connected <- time.Since(began):
