@@ -153,6 +153,9 @@ func TestConnect(t *testing.T) {
 			c.connect(h[4])
 			c.eventually("a response through 1:1 NAT", c.mesh(h[4]))
 			c.step("AllPairs", (*cluster).allPairs)
+			if kind == lab.Random {
+				c.step("SlowLink", func(c *cluster) { c.worksOnSlowLink(h[1], h[3]) })
+			}
 			if kind != lab.Double {
 				return
 			}
