@@ -291,11 +291,7 @@ static __always_inline int from_node(struct __sk_buff *skb, bool outer_ipv6)
 		return TC_ACT_UNSPEC;
 	__u32 transit = to->host_ifindex;
 	bool for_balancer = !to->task_ifindex;
-	__u64 *detour_end = detour_of(t);
-	if (!detour_end)
-		return TC_ACT_UNSPEC;
-	if (*detour_end && !skb->gso_size && bpf_ktime_get_coarse_ns() < *detour_end &&
-	    (for_balancer || may_be_udp(skb, l3_off, ipv6)))
+	if (!skb->gso_size && is_on_detour(skb) && (for_balancer || may_be_udp(skb, l3_off, ipv6)))
 		return TC_ACT_UNSPEC;
 	if (cfg_mesh_vni && for_balancer) {
 		int action = forward_mesh_reply(skb, l3_off, inner.h_proto);
@@ -303,7 +299,7 @@ static __always_inline int from_node(struct __sk_buff *skb, bool outer_ipv6)
 			return action;
 	}
 	if (!vxlan_decap(skb, for_balancer || (skb->gso_size && may_be_udp(skb, l3_off, ipv6)), ipv6)) {
-		*detour_end = bpf_ktime_get_coarse_ns() + DETOUR_NS;
+		start_detour(skb);
 		return TC_ACT_UNSPEC;
 	}
 	return set_ethernet_header(skb, &inner) ? bpf_redirect_peer(transit, 0) : TC_ACT_SHOT;

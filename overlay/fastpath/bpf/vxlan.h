@@ -246,8 +246,25 @@ struct {
 	__type(value, __u64);
 } detours SEC(".maps");
 
-static __always_inline __u64 *detour_of(const struct tunnel *t)
+static __always_inline __u64 *detour_of(struct __sk_buff *skb)
 {
-	__u32 index = bpf_ntohs(t->udp.source) % DETOURS;
+	struct udphdr *udp = (void *)(long)skb->data + ETH_HLEN + ip_hlen(cfg_underlay6);
+	if ((void *)(udp + 1) > (void *)(long)skb->data_end)
+		return NULL;
+	__u32 index = bpf_ntohs(udp->source) % DETOURS;
 	return bpf_map_lookup_elem(&detours, &index);
+}
+
+// start_detour and is_on_detour are not inlined, because Linux 6.1 leaves only 64 bytes of stack for from_wire.
+static __noinline void start_detour(struct __sk_buff *skb)
+{
+	__u64 *end = detour_of(skb);
+	if (end)
+		*end = bpf_ktime_get_coarse_ns() + DETOUR_NS;
+}
+
+static __noinline bool is_on_detour(struct __sk_buff *skb)
+{
+	__u64 *end = detour_of(skb);
+	return end && *end && bpf_ktime_get_coarse_ns() < *end;
 }
