@@ -17,7 +17,7 @@ func TestEveryTroubleIsTold(t *testing.T) {
 		listed += strings.Count(usage, " "+name+" HOST")
 	}
 	all := strings.Count(usage, " HOST")
-	for _, withArguments := range []string{"exec", "renumber", "block", "unblock"} {
+	for _, withArguments := range []string{"exec", "renumber", "block", "unblock", "link", "cpu"} {
 		all -= strings.Count(usage, " "+withArguments+" HOST")
 	}
 	if listed != all || listed != len(hostCommands) {
