@@ -50,7 +50,7 @@ func dropsCorruptPackets(e entryNode) {
 					check := func(what string, node entryNode, link int, frame []byte) {
 						frame[len(frame)-c.fromEnd] += byte(c.change)
 						if got, _ := node.receive(link, 0, frame); got != c.want {
-							e.Fatalf("%s %s of %d bytes, client %s, %+v: got %d", protocol, what, size, a.client, c, got)
+							e.Fatalf("%s %s of %d bytes (%s), %+v: got %d", protocol, what, size, a.client, c, got)
 						}
 					}
 					port++
