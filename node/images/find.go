@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -119,12 +120,12 @@ func askAll(ctx context.Context, cluster Cluster, peers []Peer, name string, atO
 	return offers
 }
 
-// restartTimeout bounds the wait for a node whose shoald or containerd restarts, and restartPoll is the time between
-// two queries.
-const (
-	restartTimeout = 15 * time.Second
-	restartPoll    = 250 * time.Millisecond
-)
+// restartTimeout bounds the wait for a node whose shoald or containerd restarts. busyTimeout applies instead while
+// requests to a node time out.
+const restartTimeout, busyTimeout = 15 * time.Second, 2 * time.Minute
+
+// retryBackoff spaces the requests to a node that fails or is busy, because each request can cost it a TLS handshake.
+var retryBackoff = wait.Backoff{Min: 250 * time.Millisecond, Max: 4 * time.Second}
 
 // awaitHolder waits for a peer that has a pinned image, as long as some peers cannot say whether they have it. The only
 // node with the image may be restarting, and that must not fail the task.
@@ -133,19 +134,21 @@ func awaitHolder(ctx context.Context, cluster Cluster, peers []Peer, ref string)
 	if err != nil || pinnedDigest(name) == "" {
 		return Peer{}, false
 	}
-	ctx, cancel := context.WithTimeout(ctx, restartTimeout)
+	ctx, cancel := context.WithTimeout(ctx, busyTimeout)
 	defer cancel()
-	for {
+	began := time.Now()
+	for pause := retryBackoff.Min; ; pause = retryBackoff.Next(pause) {
 		var silent []Peer
 		for _, p := range peers {
 			switch _, err := ask(ctx, cluster, p, name); {
 			case err == nil:
 				return p, true
-			case api.KindOf(err) != api.NotFound:
+			case errors.Is(err, context.DeadlineExceeded),
+				api.KindOf(err) != api.NotFound && time.Since(began) < restartTimeout:
 				silent = append(silent, p)
 			}
 		}
-		if len(silent) == 0 || wait.Sleep(ctx, restartPoll) != nil {
+		if len(silent) == 0 || wait.Sleep(ctx, pause) != nil {
 			return Peer{}, false
 		}
 		peers = silent

@@ -108,6 +108,14 @@ func (e *Exchange) ensureImage(ctx context.Context, ref, auth string) (runtime.I
 	if err == nil || !errdefs.IsNotFound(err) || ctx.Err() != nil {
 		return image, err
 	}
+	// If the source was only too busy to respond, a search of all nodes by all nodes would keep it busy.
+	if len(far) > nearMax {
+		if _, found := awaitHolder(ctx, cluster, near, ref); found {
+			if image, peerErr = e.fetchOnce(ctx, cluster, near, ref); peerErr == nil {
+				return image, nil
+			}
+		}
+	}
 	image, also := e.fetchOnce(ctx, cluster, far, ref)
 	switch {
 	case also == nil:

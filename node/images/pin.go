@@ -81,7 +81,7 @@ func (e *Exchange) awaitImage(ctx context.Context, name string) (runtime.Image, 
 	defer cancel()
 	for {
 		image, err := e.Runtime.Image(ctx, name)
-		if !errdefs.IsUnavailable(err) || wait.Sleep(ctx, restartPoll) != nil {
+		if !errdefs.IsUnavailable(err) || wait.Sleep(ctx, retryBackoff.Min) != nil {
 			return image, err
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/url"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -148,5 +149,58 @@ func TestPinWithoutRegistry(t *testing.T) {
 				t.Errorf("got %v, %q, %v, want %v, %q", got, warnings, err, c.want, c.message)
 			}
 		})
+	}
+}
+
+// emptyPeers is a cluster that counts the requests to its nodes, none of which has an image.
+type emptyPeers struct {
+	Cluster
+	requests atomic.Int32
+}
+
+func (s *emptyPeers) Open(context.Context, string, string, url.Values) (io.ReadCloser, error) {
+	s.requests.Add(1)
+	return nil, api.Errorf(api.NotFound, "no such image")
+}
+
+func TestImageInARegistryCostsFewPeerRequests(t *testing.T) {
+	ref := "app@sha256:" + strings.Repeat("a", 64)
+	n := newCluster(t, 40, ref).nodes[39]
+	peers := &emptyPeers{Cluster: n}
+	n.cfg.Cluster = func() Cluster { return peers }
+	_, err := n.EnsureImage(t.Context(), ref, "")
+	if requests := peers.requests.Load(); err != nil || requests == 0 || requests > 8 {
+		t.Errorf("the pull sent %d requests to peers, want 1 to 8: %v", requests, err)
+	}
+}
+
+// busyManager is a cluster whose manager lets its first requests time out. It records the nodes that were queried.
+type busyManager struct {
+	Cluster
+	timeouts atomic.Int32
+	queried  sync.Map
+}
+
+func (b *busyManager) Open(ctx context.Context, nodeID, path string, query url.Values) (io.ReadCloser, error) {
+	b.queried.Store(nodeID, true)
+	if nodeID == "h1" && b.timeouts.Add(-1) >= 0 {
+		return nil, context.DeadlineExceeded
+	}
+	return b.Cluster.Open(ctx, nodeID, path, query)
+}
+
+func TestBusySourceCausesNoSearchOfAllNodes(t *testing.T) {
+	nodes := newCluster(t, 40).nodes
+	ref := "app@" + nodes[0].load("app", "only copy", 0)
+	peers := &busyManager{Cluster: nodes[1]}
+	peers.timeouts.Store(2)
+	nodes[1].cfg.Cluster = func() Cluster { return peers }
+	_, err := nodes[1].EnsureImage(t.Context(), ref, "")
+	queried := 0
+	for range peers.queried.Range {
+		queried++
+	}
+	if err != nil || queried > 8 {
+		t.Errorf("%d nodes were queried, want at most 8: %v", queried, err)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net/url"
 	"slices"
 	"strconv"
@@ -28,7 +29,6 @@ const (
 	progressSize  = 128 << 10
 	pieceTimeout  = 10 * time.Second
 	sourceTimeout = 15 * time.Second
-	retryPause    = 250 * time.Millisecond
 )
 
 // transfer reads one image from several nodes. Each piece comes from whichever is free; a piece that one does not send
@@ -52,6 +52,8 @@ type source struct {
 	// answered is when the node last sent something; pieces counts what it sent. The transfer's mu guards both.
 	answered time.Time
 	pieces   int
+	// pause is the time after the last failed request, and 0 after a success. mu guards it too.
+	pause time.Duration
 }
 
 func newTransfer(cluster Cluster, name string, from []offer) *transfer {
@@ -144,6 +146,7 @@ func (t *transfer) release(s *source, err error) {
 	}
 	if err == nil {
 		s.pieces++
+		s.pause = 0
 		t.free <- s
 		return
 	}
@@ -155,7 +158,8 @@ func (t *transfer) release(s *source, err error) {
 		}
 		return
 	}
-	time.AfterFunc(retryPause, func() { t.free <- s })
+	s.pause = retryBackoff.Next(s.pause)
+	time.AfterFunc(s.pause/2+rand.N(s.pause/2), func() { t.free <- s })
 }
 
 // blobReader reads one blob in pieces, some of them in advance.
