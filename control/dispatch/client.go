@@ -127,6 +127,7 @@ func (c *Client) Run(ctx context.Context, onAssignment func(api.Assignment) erro
 	defer c.heartbeats.Close()
 	defer func() { c.sessions.Close() }()
 	var pace reconnectPace
+	searching := time.Now()
 	for ctx.Err() == nil {
 		start := time.Now()
 		addr := search.Next(start)
@@ -151,8 +152,14 @@ func (c *Client) Run(ctx context.Context, onAssignment func(api.Assignment) erro
 			window := pace.window(c.received.nodes, began, time.Since(start), err)
 			_ = wait.Sleep(ctx, rand.N(window+1)) // the loop sees the end of ctx
 		}
+		if began {
+			searching = time.Now()
+		}
 		if !search.Follow(addr, err, time.Now()) {
 			search.Pause(ctx)
+			if _, unreachable := errors.AsType[*rpc.NotSentError](err); !unreachable {
+				_ = wait.Sleep(ctx, rand.N(searchDelay(c.received.nodes, time.Since(searching))+1)) // as above
+			}
 		}
 	}
 	return ctx.Err()

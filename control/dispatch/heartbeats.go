@@ -126,11 +126,18 @@ func (p *heartbeats) expired(
 		p.shortenDeadlines(nodes, now.Add((missedMax-1)*period+returnDelay(len(nodes))))
 	}
 	many := len(overdue) > 1 && 2*len(overdue) > up
-	responsive := map[string]bool{}
-	dead := slices.DeleteFunc(overdue, func(node *api.Node) bool {
+	verdicts, responsive := map[string]Liveness{}, map[string]bool{}
+	for _, node := range overdue {
 		said := liveness(node.ID)
-		if said.tasksMayRun() {
+		verdicts[node.ID] = said
+		if said.tasksMayRun() || said == Suspected {
 			responsive[node.ID] = true
+		}
+	}
+	dead := slices.DeleteFunc(overdue, func(node *api.Node) bool {
+		said := verdicts[node.ID]
+		if len(responsive) >= manyResponsive && (said == Reachable || said == Suspected) {
+			said = Overloaded // whatever gossip has measured
 		}
 		grace := time.Duration(extraHeartbeats(said, many && p.reported[node.ID])) * period
 		if node.Tunneled && said != Left {

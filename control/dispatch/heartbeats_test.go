@@ -126,7 +126,7 @@ func TestDeathNeedsEvidence(t *testing.T) {
 }
 
 func TestMassSilenceSlowsDownOnlyResponsiveNodes(t *testing.T) {
-	for _, said := range []Liveness{Reachable, Restarting, Overloaded} {
+	for _, said := range []Liveness{Suspected, Reachable, Restarting, Overloaded} {
 		p, now := newHeartbeats(), time.Unix(1000, 0)
 		var all []*api.Node
 		liveness := map[string]Liveness{}

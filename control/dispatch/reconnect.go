@@ -12,6 +12,10 @@ const (
 	returnDoublings = 2
 	// stableSession is the age from which a session shows that the leader is not overloaded.
 	stableSession = 30 * time.Second
+	// A search for the leader slows down after quickSearch, by searchDelayPerNode for each node above smallCluster. The
+	// limit is below the time for which a new leader waits for a node that responds to gossip.
+	quickSearch, searchDelayPerNode, searchDelayMax = 5 * time.Second, 100 * time.Millisecond, 10 * time.Second
+	smallCluster                                    = 10
 )
 
 // returnDelay is the longest time for which a node of a cluster waits after a session before it looks for the leader.
@@ -27,6 +31,12 @@ func returnDelayAfter(lasted time.Duration, nodes int) time.Duration {
 		return returnDelay(nodes)
 	}
 	return returnDelayMax(nodes)
+}
+
+// searchDelay is the longest additional pause in a search that has lasted for some time. The requests of many nodes
+// can take the CPU time that the managers need to elect a leader.
+func searchDelay(nodes int, lasted time.Duration) time.Duration {
+	return max(0, min(lasted-quickSearch, time.Duration(nodes-smallCluster)*searchDelayPerNode, searchDelayMax))
 }
 
 // reconnectPace slows down a node's attempts while the managers are overloaded. Each attempt costs them TLS handshakes,

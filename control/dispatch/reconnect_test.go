@@ -46,3 +46,17 @@ func TestLeaderWaitsForTheReconnectDelay(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyALongSearchInALargeClusterSlowsDown(t *testing.T) {
+	for _, c := range []struct {
+		nodes        int
+		lasted, want time.Duration
+	}{
+		{5, time.Hour, 0}, {100, 3 * time.Second, 0}, {100, 7 * time.Second, 2 * time.Second},
+		{40, time.Hour, 3 * time.Second}, {1000, time.Hour, 10 * time.Second},
+	} {
+		if got := searchDelay(c.nodes, c.lasted); got != c.want {
+			t.Errorf("%+v: the delay is %s", c, got)
+		}
+	}
+}
