@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/moby/moby/api/types/events"
@@ -30,17 +31,17 @@ type cluster struct {
 	electionLog string
 	// hasVIPs is false for dockerd, which requires IPVS for virtual IPs and a registry to distribute an image.
 	hasVIPs    bool
-	markedDown atomic.Int64
+	markedDown [lab.Managers]atomic.Int64
 }
 
-// countMarkedDown follows the node events of the first manager until ctx ends.
-func (c *cluster) countMarkedDown(ctx context.Context) error {
+// countMarkedDown follows the node events of a manager until ctx ends.
+func (c *cluster) countMarkedDown(ctx context.Context, manager int) error {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet,
-		"http://h1/events?filters="+url.QueryEscape(`{"type":["node"]}`), nil)
+		"http://manager/events?filters="+url.QueryEscape(`{"type":["node"]}`), nil)
 	if err != nil {
 		return err
 	}
-	response, err := c.hosts[0].Client().Do(request)
+	response, err := c.hosts[manager].Client().Do(request)
 	if err != nil {
 		return err
 	}
@@ -51,9 +52,25 @@ func (c *cluster) countMarkedDown(ctx context.Context) error {
 			return fmt.Errorf("read the node events: %w", err)
 		}
 		if event.Actor.Attributes["state.new"] == "down" {
-			c.markedDown.Add(1)
+			c.markedDown[manager].Add(1)
 		}
 	}
+}
+
+// timesMarkedDown returns the highest count, because an overloaded manager can fall behind the leader.
+func (c *cluster) timesMarkedDown() (n int64) {
+	for i := range c.markedDown {
+		n = max(n, c.markedDown[i].Load())
+	}
+	return n
+}
+
+// killDaemons ends all daemons together. Removing one host at a time would overload the remaining hosts.
+func (c *cluster) killDaemons() (err error) {
+	for _, pid := range c.pids {
+		err = errors.Join(err, syscall.Kill(pid, syscall.SIGKILL))
+	}
+	return err
 }
 
 // elections returns the number of elections after the first.

@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"syscall"
 
 	"shoal/bench/harness"
 	"shoal/test/framework/lab"
@@ -24,9 +23,7 @@ func (b *benchmark) measureDockerd(ctx context.Context) error {
 		c := &cluster{benchmark: b, lab: l, hosts: l.Hosts(), electionLog: "became leader at term"}
 		var commands []*exec.Cmd
 		defer func() {
-			for _, pid := range c.pids {
-				err = errors.Join(err, syscall.Kill(pid, syscall.SIGKILL))
-			}
+			err = errors.Join(err, c.killDaemons())
 			for _, cmd := range commands {
 				_ = cmd.Wait() // reports the signal, after all processes of the PID namespace have ended
 			}

@@ -20,9 +20,9 @@ func main() { harness.Main("nodes", run) }
 
 // benchmark contains the options.
 type benchmark struct {
-	config   lab.Config
-	dockerd  string
-	overload time.Duration
+	config               lab.Config
+	dockerd, secondImage string
+	overload             time.Duration
 }
 
 func run(ctx context.Context) error {
@@ -32,6 +32,7 @@ func run(ctx context.Context) error {
 	}}
 	list := flag.String("nodes", "4,40,100", "the sizes of the clusters")
 	flag.StringVar(&b.dockerd, "dockerd", ".cache/forky/bin", "the directory of dockerd and containerd")
+	flag.StringVar(&b.secondImage, "second-image", "bin/whoami-v2.tar", "the archive of shoal/whoami:v2")
 	flag.DurationVar(&b.overload, "overload", 30*time.Second, "how long the CPUs are overloaded")
 	flag.DurationVar(&b.config.Timeout, "timeout", 10*time.Minute, "the time limit of each step")
 	engines, err := harness.ParseFlags(&b.config,
@@ -65,8 +66,15 @@ func run(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
+// cgroupProgramsMax is the kernel's limit of eBPF programs for one cgroup hook. All hosts share the root cgroup.
+const cgroupProgramsMax = 64
+
 func (b *benchmark) measureShoal(ctx context.Context) error {
-	return harness.WithLab(ctx, b.config, func(l *lab.Lab) error {
+	config := b.config
+	if config.Hosts > cgroupProgramsMax {
+		config.DaemonFlags = append([]string{"--balancer", "nft"}, config.DaemonFlags...)
+	}
+	return harness.WithLab(ctx, config, func(l *lab.Lab) error {
 		c := &cluster{benchmark: b, lab: l, hosts: l.Hosts(), electionLog: "entering leader state", hasVIPs: true}
 		for _, h := range c.hosts {
 			pid, runs := l.DaemonPid(h)
@@ -75,6 +83,6 @@ func (b *benchmark) measureShoal(ctx context.Context) error {
 			}
 			c.pids = append(c.pids, pid)
 		}
-		return c.measure(ctx)
+		return errors.Join(c.measure(ctx), c.killDaemons())
 	})
 }

@@ -29,7 +29,9 @@ const (
 func (c *cluster) measure(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	go func() { cancel(c.countMarkedDown(ctx)) }()
+	for i := range lab.Managers {
+		go func() { cancel(c.countMarkedDown(ctx, i)) }()
+	}
 	for _, step := range []struct {
 		name      string
 		run       func(context.Context) error
@@ -37,8 +39,6 @@ func (c *cluster) measure(ctx context.Context) error {
 	}{
 		{name: "join one at a time", run: c.lab.FormInOrder},
 		{name: "idle", run: c.idle},
-		{name: "global service with a VIP, a port and one image copy", run: c.createPublished, needsVIPs: true},
-		{name: "remove that service", run: c.removePublished, needsVIPs: true},
 		{name: "load the image on every node", run: c.loadImage},
 		{name: "global service with dnsrr", run: c.createGlobal},
 		{name: "create three replicas", run: c.createReplicas},
@@ -47,19 +47,20 @@ func (c *cluster) measure(ctx context.Context) error {
 		{name: "recovery", run: func(ctx context.Context) error {
 			return errors.Join(c.lab.Ready(ctx), c.awaitTasks(ctx, "global", len(c.hosts)))
 		}},
+		{name: "global service with a VIP, a port and one image copy", run: c.createPublished, needsVIPs: true},
 	} {
 		if step.needsVIPs && !c.hasVIPs {
 			continue
 		}
 		before, beforeErr := c.elections()
-		began := time.Now()
+		began, down := time.Now(), c.timesMarkedDown()
 		err := step.run(ctx)
 		if err != nil {
 			step.name += " (FAILED)"
 		}
 		after, afterErr := c.elections()
 		fmt.Printf("  %s: %.1f s, marked down %d times, %d elections\n", step.name, time.Since(began).Seconds(),
-			c.markedDown.Swap(0), after-before)
+			c.timesMarkedDown()-down, after-before)
 		if err := errors.Join(err, beforeErr, afterErr, context.Cause(ctx)); err != nil {
 			return err
 		}
@@ -101,31 +102,21 @@ func (c *cluster) idle(ctx context.Context) error {
 }
 
 // deployGlobal creates a global service and a network of the same name, and waits for all tasks.
-func (c *cluster) deployGlobal(ctx context.Context, name string, endpoint lab.Option) error {
+func (c *cluster) deployGlobal(ctx context.Context, name string, option lab.Option) error {
 	if err := errors.Join(c.post(ctx, "/networks/create", network.CreateRequest{Name: name, Driver: "overlay"}),
-		c.post(ctx, "/services/create", lab.Service(name, 0, lab.Global, lab.Attached(name), endpoint))); err != nil {
+		c.post(ctx, "/services/create", lab.Service(name, 0, lab.Global, lab.Attached(name), option))); err != nil {
 		return err
 	}
 	return c.awaitTasks(ctx, name, len(c.hosts))
 }
 
 func (c *cluster) createPublished(ctx context.Context) error {
-	if err := c.hosts[0].LoadImage(ctx, c.config.Images[0]); err != nil {
+	if err := c.hosts[0].LoadImage(ctx, c.secondImage); err != nil {
 		return err
 	}
-	return c.deployGlobal(ctx, "published", lab.Published(8080, network.TCP))
-}
-
-func (c *cluster) removePublished(ctx context.Context) error {
-	if err := c.hosts[0].Call(ctx, http.MethodDelete, "/services/published", nil, nil); err != nil {
-		return err
-	}
-	return c.await(ctx, "the end of the tasks", func(ctx context.Context) error {
-		tasks, err := lab.List[swarm.Task](ctx, c.hosts[0], "/tasks", map[string][]string{})
-		if len(tasks) > 0 {
-			return fmt.Errorf("%d tasks remain", len(tasks))
-		}
-		return err
+	return c.deployGlobal(ctx, "published", func(s *swarm.ServiceSpec) {
+		lab.Published(8080, network.TCP)(s)
+		s.TaskTemplate.ContainerSpec.Image = "shoal/whoami:v2"
 	})
 }
 
@@ -146,7 +137,8 @@ func (c *cluster) createReplicas(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := c.post(ctx, "/services/create", lab.Service("web", 3, lab.Attached("global"), lab.RoundRobin)); err != nil {
+	spec := lab.Service("web", 3, lab.Attached("global"), lab.RoundRobin)
+	if err := c.post(ctx, "/services/create", spec); err != nil {
 		return err
 	}
 	var first time.Time
@@ -180,9 +172,10 @@ func (c *cluster) resolvers(ctx context.Context) ([]*net.Resolver, error) {
 		i := slices.IndexFunc(c.hosts, func(h lab.Host) bool { return h.Name == names[task.NodeID] })
 		// The task's PID belongs to the PID namespace of its daemon.
 		namespace := fmt.Sprintf("/proc/%d/root/proc/%d/ns/net", c.pids[i], lab.Pid(task))
-		resolvers[i] = &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
+		dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
 			return netns.Dial(ctx, namespace, network, "127.0.0.11:53")
-		}}
+		}
+		resolvers[i] = &net.Resolver{PreferGo: true, Dial: dial}
 	}
 	return resolvers, nil
 }
