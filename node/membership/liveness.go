@@ -54,6 +54,9 @@ const answerValidity = 1500 * time.Millisecond
 // while it has too little processor time itself.
 const machineValidity = 3 * time.Second
 
+// congestedValidity replaces machineValidity while a large cluster is overloaded.
+const congestedValidity = 10 * time.Second
+
 // answerRoundTrips extends both validities until the next answer can arrive: one round trip to the machine, one on the
 // overlay, and a margin.
 const answerRoundTrips = 3
@@ -73,6 +76,8 @@ func (p *Membership) Liveness(nodeID string) dispatch.Liveness {
 		return dispatch.Left
 	case state == gossip.Alive && p.gossip.IsOverloaded(): // pings are late, but gossip still detects a failed machine
 		return dispatch.Overloaded
+	case p.gossip.IsCongested() && p.gossip.IsOverloaded() && time.Since(last.Machine) < congestedValidity:
+		return dispatch.Overloaded // gossip may have given up the node too early, or may not know a new node yet
 	case time.Since(last.Pinged) < answerValidity+inTransit:
 		return dispatch.Reachable
 	case time.Since(last.Machine) < machineValidity+inTransit && last.NoOverlay:

@@ -175,7 +175,7 @@ func (g *Gossip) call(ctx context.Context, id string, kind byte, body []byte) (b
 	if err != nil {
 		return 0, nil, fmt.Errorf("query node %s: %w", id, err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, g.net.streamTimeout())
+	ctx, cancel := context.WithTimeout(ctx, g.net.streamTimeoutTo(addr))
 	defer cancel()
 	return g.peers.call(ctx, id, addr, kind, body)
 }
@@ -187,7 +187,7 @@ func (g *Gossip) Dial(ctx context.Context, id, protocol string) (net.Conn, error
 	if err != nil {
 		return nil, fmt.Errorf("connect to node %s: %w", id, err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, g.net.streamTimeout())
+	ctx, cancel := context.WithTimeout(ctx, g.net.streamTimeoutTo(addr))
 	defer cancel()
 	return g.net.dial(ctx, protocol, id, addr)
 }

@@ -2,6 +2,7 @@ package gossip
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -15,6 +16,8 @@ const (
 // delays is the longest recent time for which this process or another member has waited for a CPU. Timeouts grow with
 // it, because a request that is abandoned and repeated adds to the load.
 type delays struct {
+	members atomic.Int64 // the number of other members
+
 	mu      sync.Mutex
 	longest time.Duration
 	since   time.Time
@@ -59,7 +62,15 @@ func (g *Gossip) awaitOnTime(done <-chan struct{}, timeout time.Duration) bool {
 
 // streamTimeout returns the current time limit for a connection attempt, or for a request with its response.
 func (t *transport) streamTimeout() time.Duration {
+	if t.isCongested() { // a node that all others query is far slower than the probes show
+		return t.cfg.Profile.StreamTimeout + stretchMax
+	}
 	return t.delays.stretch(t.cfg.Profile.StreamTimeout)
+}
+
+// streamTimeoutTo extends streamTimeout by the time that a new stream to a distant address takes.
+func (t *transport) streamTimeoutTo(addr string) time.Duration {
+	return t.streamTimeout() + streamRoundTrips*t.roundTrips.Longest(addr)
 }
 
 // IsOverloaded reports whether this process or a member was recently delayed by more than a probe interval.
@@ -71,8 +82,17 @@ func (g *Gossip) IsOverloaded() bool {
 const congestedMembersMin = 10
 
 // IsCongested reports whether a large cluster shows the first signs of an overload, so that work should be batched.
-func (g *Gossip) IsCongested() bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return len(g.members) >= congestedMembersMin && g.net.delays.stretch(0) > g.pace.GossipInterval
+func (g *Gossip) IsCongested() bool { return g.net.isCongested() }
+
+func (t *transport) isCongested() bool {
+	return t.delays.members.Load() >= congestedMembersMin && t.delays.stretch(0) > t.cfg.Profile.GossipInterval
+}
+
+// probeBackoff returns the pause after a late probe in a congested cluster. Such a probe costs three indirect probes
+// and often a TLS handshake, so probing at the full rate would sustain the congestion.
+func (g *Gossip) probeBackoff() time.Duration {
+	if !g.IsCongested() {
+		return 0
+	}
+	return min(g.net.delays.stretch(0), 2*busyIntervals*g.pace.ProbeInterval)
 }

@@ -99,14 +99,14 @@ func (g *Gossip) forwardProbe(pipe net.Conn, to memberlist.Address) {
 	if err != nil {
 		return
 	}
-	done := make(chan struct{})
+	done, backoff := make(chan struct{}), g.probeBackoff()
 	go func() { // it outlasts the timeout, because a late response is a measurement
 		defer close(done)
-		if response := g.sendProbe(to, probe[:n]); response != nil {
+		if response := g.sendProbe(to, probe[:n]); response != nil && g.wait(backoff) {
 			_, _ = pipe.Write(response) // fails after the timeout, or if memberlist rejects the response
 		}
 	}()
-	timeout := g.pace.ProbeInterval - g.pace.ProbeTimeout
+	timeout := g.pace.ProbeInterval - g.pace.ProbeTimeout + backoff
 	if roundTrip := g.net.roundTrips.Longest(to.Addr); streamRoundTrips*roundTrip > timeout {
 		if g.awaitOnTime(done, 2*roundTrip) {
 			return

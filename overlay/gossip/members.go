@@ -123,6 +123,7 @@ func (g *Gossip) lookAtMembers() bool {
 		g.known[m.NodeID], g.members[m.NodeID] = m.Addr, m
 		delete(g.unseenOwners, m.NodeID)
 	}
+	g.net.delays.members.Store(int64(len(g.members)))
 	g.noteStarts(epochs)
 	g.epochs, g.relays = epochs, relays
 	if maps.Equal(alive, g.alive) {

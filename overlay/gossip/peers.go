@@ -54,7 +54,7 @@ func (p *peers) call(ctx context.Context, node, addr string, kind byte, body []b
 func (p *peers) exchange(ctx context.Context, conn net.Conn, kind byte, body []byte) (byte, []byte, error) {
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
-	if err := conn.SetDeadline(deadline(ctx, p.net.streamTimeout())); err != nil {
+	if err := conn.SetDeadline(deadline(ctx, p.net.streamTimeoutTo(conn.RemoteAddr().String()))); err != nil {
 		return 0, nil, err
 	}
 	if err := ctx.Err(); err != nil {
