@@ -44,6 +44,7 @@ type options struct {
 	timeout         time.Duration
 	balancer        string
 	shoald, dockerd string
+	before          string
 }
 
 func main() {
@@ -61,6 +62,7 @@ func flags() options {
 	flag.StringVar(&o.out, "out", ".cache/bench", "the directory for the results")
 	flag.StringVar(&o.bin, "bin", "bin", "where shoald and the image are (make build)")
 	flag.StringVar(&o.shoald, "shoald", "", "the shoald binary to measure (default: the one in -bin)")
+	flag.StringVar(&o.before, "before", "", "an older shoald binary, which is measured with eBPF in the same rounds")
 	flag.StringVar(&o.dockerd, "dockerd", ".cache/docker/20.10", "where dockerd and docker-proxy are")
 	flag.StringVar(&o.title, "title", "mesh", "the results' file name")
 	flag.IntVar(&o.rounds, "rounds", 15, "how often everything is measured")
@@ -70,8 +72,9 @@ func flags() options {
 		"priority of clients, servers and proxies, as of nice(1), against what else the machine does")
 	flag.DurationVar(&o.slice, "slice", 200*time.Millisecond, "how long one measurement takes")
 	flag.StringVar(&o.only, "only", "", "these scenarios only, with commas between them")
-	flag.StringVar(&o.focus, "focus", "", "measure only what one table requires: targets, reconstruction (the Swarm "+
-		"reconstruction against a real Docker swarm) or swarm (the same, and Shoal without eBPF)")
+	flag.StringVar(&o.focus, "focus", "", "measure only what one table requires: targets, cost (of eBPF), "+
+		"reconstruction (the Swarm reconstruction against a real Docker swarm) or swarm (the same, and Shoal "+
+		"without eBPF)")
 	flag.BoolVar(&o.hold, "hold", false, "build everything, measure nothing, and wait for an interrupt: to look around")
 	flag.BoolVar(&o.profile, "profile", false, "print where the time of a request goes, by perf, instead of measuring")
 	flag.DurationVar(&o.timeout, "patience", time.Minute, "how long the hosts of Shoal may take to come up")
@@ -94,9 +97,9 @@ func role(name string, args []string) error {
 			return fmt.Errorf("serve: port %q: %w", args[0], err)
 		}
 		go endWithInput()
-		return load.Serve(port)
+		return withPriority(func() error { return load.Serve(port) })
 	case roleAgent:
-		return load.Agent(os.Stdin, os.Stdout)
+		return withPriority(func() error { return load.Agent(os.Stdin, os.Stdout) })
 	case roleKeep:
 		return keep(args)
 	}
@@ -108,7 +111,12 @@ func run(ctx context.Context, o options) error {
 		return fmt.Errorf("unexpected argument %q", flag.Arg(0))
 	}
 	if o.focus != "" && focuses[o.focus] == nil {
-		return fmt.Errorf("unknown focus %q: use targets, swarm or reconstruction", o.focus)
+		return fmt.Errorf("unknown focus %q: use targets, cost, swarm or reconstruction", o.focus)
+	}
+	if o.focus == focusCost {
+		if err := os.Setenv(realTimeVariable, "1"); err != nil {
+			return fmt.Errorf("set %s: %w", realTimeVariable, err)
+		}
 	}
 	if os.Getuid() != 0 {
 		return errors.New("network namespaces are root's: run as root")

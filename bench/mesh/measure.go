@@ -30,6 +30,7 @@ const (
 	valueThroughput = "throughput"  // Gbit per second
 	valueP50        = "p50"         // microseconds
 	valueP99        = "p99"
+	valueLoadedP50  = "loaded p50" // with all connections busy
 )
 
 // bulkConns is enough that a stall of one does not idle the rest.
@@ -42,8 +43,9 @@ var measures = []measure{
 		names: []string{valueRequests, valueCPU},
 		values: func(r load.Result, cpu time.Duration) map[string]float64 {
 			return map[string]float64{
-				valueRequests: float64(r.Count) / r.Seconds,
-				valueCPU:      float64(cpu.Nanoseconds()) / 1000 / float64(r.Total),
+				valueRequests:  float64(r.Count) / r.Seconds,
+				valueLoadedP50: r.P50,
+				valueCPU:       float64(cpu.Nanoseconds()) / 1000 / float64(r.Total),
 			}
 		},
 	},
@@ -119,6 +121,9 @@ const attempts = 3
 // one measures one contender. Where nothing answers the round has no value.
 func (r *round) one(ctx context.Context, o options, s scenario, c contender, m measure) error {
 	for range attempts {
+		if o.focus == focusCost {
+			time.Sleep(o.slice) // the daemons get no CPU time during a measurement, and must renew their eBPF leases
+		}
 		before, err := harness.CPUTime(c.busy)
 		if err != nil {
 			return fmt.Errorf("%s, %s: %w", s.Name, c.Name, err)

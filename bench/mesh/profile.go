@@ -11,7 +11,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 
 	"shoal/bench/mesh/load"
 	"shoal/bench/stats"
@@ -26,16 +25,20 @@ type part struct {
 
 var parts = []part{
 	{"programs", regexp.MustCompile(`^(bpf_prog_|tcx_run|cls_bpf_classify)`)},
-	{"packet filter", regexp.MustCompile(`^(nf_hook_slow|nft_do_chain|nf_conntrack_in)`)},
+	{"conntrack", regexp.MustCompile(`^(nf_conntrack_in|nf_confirm|ipv[46]_(conntrack_|confirm|defrag))`)},
+	{"NAT", regexp.MustCompile(`^(nf_nat_|ip_vs_)`)},
+	{"second route lookup", regexp.MustCompile(`^ip6?_route_me_harder`)},
+	{"filter chains", regexp.MustCompile(`^(nf_hook_slow|nft_do_chain)`)},
 	{"sockets", regexp.MustCompile(`^(tcp_v[46]_rcv|udp(v6)?_rcv|__udp[46]_lib_rcv|__tcp_transmit_skb|.*_sendmsg)$`)},
 	{"links and routing", regexp.MustCompile(`^(__dev_queue_xmit|net_rx_action|process_backlog|do_softirq.*|` +
 		`handle_softirqs|__netif_receive_skb.*|__ip_queue_xmit|ip_send_skb|inet6_csk_xmit|ip6_send_skb)$`)},
 }
 
-// samplePeriod is the time between two samples, and profileSlice the time for which a contender is asked in a round.
-const samplePeriod, profileSlice = 250 * time.Microsecond, time.Second
+// Each round samples a contender for profileSlices slices, and takes samplesPerSlice samples in each slice.
+const profileSlices, samplesPerSlice = 5, 800
 
-// profileAll prints where the time of a request goes, for every contender of each scenario. It needs perf.
+// profileAll prints where the time of a request goes, for every contender of each scenario. It needs perf. The
+// stacks of the last round stay in the directory of the results, for flame graphs.
 func profileAll(ctx context.Context, o options, scenarios []scenario) error {
 	fmt.Print("| scenario | contender |")
 	for _, p := range parts {
@@ -84,7 +87,8 @@ func profileOne(ctx context.Context, o options, s scenario, c contender) ([]floa
 	}
 	// perf takes samples for as long as cat runs.
 	record := exec.CommandContext(ctx, "perf", "record", "-qgBN", "-m", "16M", "-e", "cpu-clock", "-o", file,
-		"-c", fmt.Sprint(samplePeriod.Nanoseconds()), "-p", strings.Join(pids, ","), "--", "sh", "-c", "echo; exec cat")
+		"-c", fmt.Sprint(o.slice.Nanoseconds()/samplesPerSlice), "-p", strings.Join(pids, ","),
+		"--", "sh", "-c", "echo; exec cat")
 	record.Stderr = os.Stderr
 	in, inErr := record.StdinPipe()
 	out, outErr := record.StdoutPipe()
@@ -94,7 +98,7 @@ func profileOne(ctx context.Context, o options, s scenario, c contender) ([]floa
 	_, err := out.Read(make([]byte, 1))
 	if err == nil {
 		_, err = c.client.do(ctx,
-			load.Job{Kind: load.Ask, Target: c.target, UDP: s.udp, Conns: o.conns, Length: profileSlice})
+			load.Job{Kind: load.Ask, Target: c.target, UDP: s.udp, Conns: o.conns, Length: profileSlices * o.slice})
 	}
 	if err := errors.Join(err, in.Close(), record.Wait()); err != nil {
 		return nil, err
@@ -102,6 +106,9 @@ func profileOne(ctx context.Context, o options, s scenario, c contender) ([]floa
 	stacks, err := exec.CommandContext(ctx, "perf", "script", "-i", file, "-F", "ip,sym").Output()
 	if err != nil {
 		return nil, fmt.Errorf("perf script: %w", err)
+	}
+	if err := os.WriteFile(filepath.Join(o.out, s.Name+"."+c.Name+".stacks"), stacks, 0o644); err != nil {
+		return nil, fmt.Errorf("save the stacks: %w", err)
 	}
 	return shares(stacks)
 }

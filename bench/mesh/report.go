@@ -24,6 +24,7 @@ type report struct {
 	Scenarios []scenarioReport
 	Goals     []goalReport
 	Targets   []targetReport `json:",omitempty"`
+	Costs     []costReport   `json:",omitempty"`
 	Swarm     []swarmReport  `json:",omitempty"`
 	// Failed counts the connections that failed, Failure is the first.
 	Failed  int
@@ -144,6 +145,9 @@ func summarize(o options, m machine, scenarios []scenario, rounds []round) repor
 		}
 	}
 	r.Goals, r.Targets, r.Swarm = goals(rounds), compareTargets(rounds), compareWithSwarm(rounds)
+	if o.focus == focusCost {
+		r.Costs = compareCosts(rounds, o.conns)
+	}
 	return r
 }
 

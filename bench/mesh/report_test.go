@@ -75,8 +75,10 @@ func TestShares(t *testing.T) {
 	}
 	got, err := shares([]byte(stack(150, "tcp_ack tcp_v4_rcv process_backlog") + stack(50, "main.ask") +
 		stack(20, "htab_lookup bpf_prog_12ab_from_wire process_backlog tcp_sendmsg") +
+		stack(2, "hash_conntrack_raw nf_conntrack_in nf_hook_slow") + stack(4, "nf_nat_ipv4_out nf_hook_slow") +
+		stack(6, "fib_table_lookup ip_route_me_harder nf_route_table_hook4 nf_hook_slow") +
 		stack(10, "nft_do_chain nf_hook_slow __ip_queue_xmit") + stack(40, "veth_xmit __dev_queue_xmit tcp_sendmsg")))
-	if want := []float64{10, 5, 100, 20, 135}; err != nil || !slices.Equal(got, want) {
+	if want := []float64{10, 1, 2, 3, 5, 100, 20, 141}; err != nil || !slices.Equal(got, want) {
 		t.Errorf("%v, %v, want %v", got, err, want)
 	}
 	if _, err := shares([]byte(stack(3, "main.ask"))); err == nil {
@@ -130,5 +132,21 @@ func TestFocus(t *testing.T) {
 	}
 	if !o.measures(valueCPU) || o.measures(valueConnects) || o.wantsContender(nameDockerSwarm) {
 		t.Error("the targets require only the job that measures requests, and no real swarm")
+	}
+}
+
+func TestCostIgnoresDisturbedRounds(t *testing.T) {
+	var rounds []round
+	for _, micros := range []float64{900, 480, 700, 496, 496, 496, 650, 800} {
+		rounds = append(rounds, round{values: map[key]float64{
+			{"port-udp", nameBefore, valueLoadedP50}:         micros,
+			{"port-udp", nameBefore, valueRequests}:          100,
+			{"port-udp", withEBPF(nameShoal), valueRequests}: 110,
+		}})
+	}
+	text := table(summarize(options{focus: focusCost, conns: 16}, machine{}, nil, rounds))
+	const want = "| port-udp | shoal+ebpf, before | 30000 | 31000 | 1.100 (1.100–1.100) |"
+	if !strings.Contains(text, want) {
+		t.Errorf("no %q in\n%s", want, text)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -58,6 +59,7 @@ type rig struct {
 	site    *site
 	shoal   *shoal   // nil if no comparison needs it
 	ebpf    *shoal   // nil if no comparison needs it, or the kernel cannot run the eBPF programs
+	before  *shoal   // the same with the shoald of the flag -before
 	dockerd *dockerd // nil if it is not installed or no scenario needs it
 	// dockerSwarm is nil if dockerd is not installed, the kernel has no IPVS or no scenario needs it.
 	dockerSwarm *dockerSwarm
@@ -76,7 +78,7 @@ func build(ctx context.Context, o options) ([]scenario, func() error, error) {
 	down := func() error {
 		ctx := context.WithoutCancel(ctx) // the context of the run may be over
 		return errors.Join(r.dockerd.removeContainers(ctx), r.dockerSwarm.down(ctx), r.site.down(),
-			r.shoal.down(ctx), r.ebpf.down(ctx), os.RemoveAll(dir))
+			r.shoal.down(ctx), r.ebpf.down(ctx), r.before.down(ctx), os.RemoveAll(dir))
 	}
 	if err := errors.Join(sweep(), programs()); err != nil {
 		return nil, down, err
@@ -105,8 +107,10 @@ func (r *rig) peersUp(o options, say func(string)) (err error) {
 	hasModule("br_netfilter", "/proc/sys/net/bridge")
 	r.proxies = r.site.plain(hasIPVS())
 	say("plain hosts, raw balancers and HAProxy are up")
-	r.site.swarm(hasIPVS())
-	say("the Swarm reconstruction is up")
+	if o.wantsContender(nameSwarm) {
+		r.site.swarm(hasIPVS())
+		say("the Swarm reconstruction is up")
+	}
 	if o.wants(encrypted) && hasWireGuard() {
 		r.site.tunnel()
 	}
@@ -160,15 +164,23 @@ func (r *rig) clustersUp(o options, say func(string)) (err error) {
 		say(missing.Error())
 		c.flags = []string{"--balancer", socklb.Name}
 	}
-	if r.ebpf, err = shoalUp(r.site, o, c); err == nil {
-		say("Shoal with eBPF is up")
+	if r.ebpf, err = shoalUp(r.site, o, c); err != nil {
+		return err
 	}
+	say("Shoal with eBPF is up")
+	if o.before == "" {
+		return nil
+	}
+	if o.shoald, err = filepath.Abs(o.before); err != nil {
+		return fmt.Errorf("find the older shoald: %w", err)
+	}
+	r.before, err = shoalUp(r.site, o, beforeCluster)
 	return err
 }
 
 // clusters returns those of Shoal's clusters that are up.
 func (r *rig) clusters() []*shoal {
-	return slices.DeleteFunc([]*shoal{r.shoal, r.ebpf}, func(h *shoal) bool { return h == nil })
+	return slices.DeleteFunc([]*shoal{r.shoal, r.ebpf, r.before}, func(h *shoal) bool { return h == nil })
 }
 
 // programs finds what the contenders need.
@@ -220,6 +232,9 @@ func (r *rig) answering(scenarios []scenario, timeout time.Duration) error {
 // way describes a contender: the client in one namespace, the server in another.
 func (r *rig) way(name, what, client, server string, addr netip.Addr, port int, more ...int) contender {
 	c := r.site.clients[client]
+	if c == nil { // the focus does not require this contender
+		return contender{Name: name}
+	}
 	busy := append([]int{c.pid, r.site.servers[server]}, more...)
 	return contender{
 		Name:   name,
@@ -369,11 +384,8 @@ func (r *rig) sixScenario() scenario {
 	s.contenders = slices.DeleteFunc(s.contenders,
 		func(c contender) bool { return c.Name == nameSwarm || c.Name == nameDockerSwarm })
 	at := map[string]string{nameDirect: underlay6(plainHost2), nameRaw: rawVIPLAN6, nameProxy: underlay6(plainHost1)}
-	if r.shoal != nil {
-		at[nameShoal] = r.shoal.lab.Hosts()[0].Address6.String()
-	}
-	if r.ebpf != nil {
-		at[withEBPF(nameShoal)] = r.ebpf.lab.Hosts()[0].Address6.String()
+	for _, h := range r.clusters() {
+		at[h.named(contender{Name: nameShoal})[0].Name] = h.lab.Hosts()[0].Address6.String()
 	}
 	for i, c := range s.contenders {
 		port := c.target.Port()

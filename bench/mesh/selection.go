@@ -8,6 +8,7 @@ import (
 // focuses lists, for each value of the flag -focus, the results that one table of the report requires.
 var focuses = map[string][]key{
 	"targets":        targetKeys(),
+	focusCost:        costKeys(),
 	"swarm":          swarmKeys(nameSwarm, nameShoal),
 	"reconstruction": swarmKeys(nameSwarm),
 }

@@ -32,6 +32,8 @@ var (
 		[]string{"--datapath", "kernel"}}
 	ebpfCluster = cluster{"ebpf", "/run/shoal-bench-ebpf", "sebpf", "10.96.2.0/24", "10.96.2.9",
 		[]string{"--balancer", socklb.Name, "--datapath", "ebpf"}}
+	beforeCluster = cluster{"before", "/run/shoal-bench-before", "sprev", "10.96.4.0/24", "10.96.4.9",
+		ebpfCluster.flags}
 )
 
 const (
@@ -265,11 +267,14 @@ func (one service) start(s *site, name, namespace string) {
 	}
 }
 
-// named marks the contenders of the cluster that uses eBPF.
+// named marks the contenders of the clusters that use eBPF.
 func (h *shoal) named(all ...contender) []contender {
-	if h.name == ebpfCluster.name {
-		for i := range all {
+	for i := range all {
+		if h.name != plainCluster.name {
 			all[i].Name, all[i].What = withEBPF(all[i].Name), all[i].What+", with eBPF"
+		}
+		if h.name == beforeCluster.name {
+			all[i].Name += beforeSuffix
 		}
 	}
 	return all

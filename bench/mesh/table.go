@@ -51,6 +51,7 @@ func table(r report) string {
 		}
 	}
 	writeTargets(&b, r.Targets)
+	writeCosts(&b, r.Costs)
 	writeSwarm(&b, r.Swarm)
 	if r.Failed > 0 {
 		fmt.Fprintf(&b, "\n%d connections failed, the first: %s\n", r.Failed, r.Failure)
