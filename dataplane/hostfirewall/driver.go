@@ -46,7 +46,8 @@ func (f Firewall) tables() []netfilter.Table {
 		redirects, f = f.Redirects, Firewall{}
 	}
 	return append([]netfilter.Table{natTable(f), redirectTable(redirects), snatTable(f), meshFilterTable(f.MeshFilter),
-		userEgressTable(f.UserEgress), antiSpoofTable(f.BridgePorts, f.EntryPrefix)}, returnTables(f.ReturnPath)...)
+		userEgressTable(f.UserEgress), antiSpoofTable(f.BridgePorts, f.EntryPrefix)},
+		returnTables(f.ReturnPath, f.ReplyOnlyLink)...)
 }
 
 // Differences describes the changes that would make the namespace's firewall equal to f.

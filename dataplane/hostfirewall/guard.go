@@ -80,22 +80,21 @@ func isolateBridges(l *netfilter.Layout, t Firewall) {
 // refused is the chain that refuses what the namespace itself must not send.
 const refused = "refused"
 
-// replyOnly refuses packets that leave by the link and are not replies. The return path, if there is one, drops those
-// that are not rejected. The sockets of a namespace that was untracked have the mark of replies, although connection
-// tracking does not know them.
-func replyOnly(l *netfilter.Layout, link string, r *ReturnPath) {
-	chain := netfilter.RefuseSent(refused, unix.NFT_REJECT_ICMPX_HOST_UNREACH)
-	if r == nil {
-		chain.Rules = []netfilter.Rule{{Comment: "everything", Exprs: []expr.Any{
-			&expr.Reject{Type: unix.NFT_REJECT_ICMPX_UNREACH, Code: unix.NFT_REJECT_ICMPX_HOST_UNREACH}}}}
-	}
-	l.Chains = append(l.Chains, chain, netfilter.Chain{
+// replyOnly rejects packets that leave by the link and are not replies. A return path does that in its own table.
+func replyOnly(l *netfilter.Layout, link string) {
+	reject := netfilter.Chain{Name: refused, Rules: []netfilter.Rule{{Comment: "everything", Exprs: []expr.Any{
+		&expr.Reject{Type: unix.NFT_REJECT_ICMPX_UNREACH, Code: unix.NFT_REJECT_ICMPX_HOST_UNREACH}}}}}
+	l.Chains = append(l.Chains, reject, netfilter.Chain{
 		Name: "closed", Type: nftables.ChainTypeFilter, Hook: nftables.ChainHookOutput,
-		Priority: nftables.ChainPriorityFilter,
-		Rules: []netfilter.Rule{{Comment: "answers alone leave by " + link,
-			Exprs: netfilter.Join(
-				netfilter.Interface(expr.MetaKeyOIFNAME, expr.CmpOpEq, link),
-				isOriginal(), notReply(), []expr.Any{&expr.Verdict{Kind: expr.VerdictGoto, Chain: refused}})}}})
+		Priority: nftables.ChainPriorityFilter, Rules: []netfilter.Rule{rejectOriginalRule(link)}})
+}
+
+// rejectOriginalRule sends packets that leave by the link and are not replies to the chain refused. The sockets of a
+// namespace that was untracked have the mark of replies, although connection tracking does not know them.
+func rejectOriginalRule(link string) netfilter.Rule {
+	return netfilter.Rule{Comment: "answers alone leave by " + link, Exprs: netfilter.Join(
+		netfilter.Interface(expr.MetaKeyOIFNAME, expr.CmpOpEq, link),
+		isOriginal(), notReply(), []expr.Any{&expr.Verdict{Kind: expr.VerdictGoto, Chain: refused}})}
 }
 
 // isOriginal matches packets of the side that has opened their connection.

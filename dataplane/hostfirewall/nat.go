@@ -53,7 +53,7 @@ func needsGuard(t Firewall) bool {
 //	output      does the same for packets of local processes
 //	postrouting masquerades
 //	apart       drops packets that go back to a masqueraded bridge, except to forwarded ports
-//	closed      refuses packets that leave by ReplyOnlyLink and are not replies, in the chain refused
+//	closed      refuses packets that leave by ReplyOnlyLink and are not replies, unless a return path does
 //	forward     passes packets over ForwardedLinks to the user's rules and clamps TCP segments
 //	members     drops VXLAN datagrams from hosts that are not allowed, and all that come from ForwardedLinks,
 //	            whatever their destination; does not track those between nodes
@@ -102,8 +102,8 @@ func natLayout(t Firewall) netfilter.Layout {
 		l.Chains = append(l.Chains, floatingSNATChains(t)...)
 	}
 	isolateBridges(&l, t)
-	if t.ReplyOnlyLink != "" {
-		replyOnly(&l, t.ReplyOnlyLink, t.ReturnPath)
+	if t.ReplyOnlyLink != "" && t.ReturnPath == nil {
+		replyOnly(&l, t.ReplyOnlyLink)
 	}
 	return l
 }

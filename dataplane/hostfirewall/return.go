@@ -26,35 +26,45 @@ const (
 	srcMACTail = 10
 )
 
-// returnTables returns the tables of a return path. They are empty if r is nil. The table that addresses frames comes
-// first, because nothing is marked for it yet.
-func returnTables(r *ReturnPath) []netfilter.Table {
+// returnTables returns the tables of a return path. They are empty without a return path. The table that addresses
+// frames comes first, because nothing is marked for it yet.
+func returnTables(r *ReturnPath, replyOnlyLink string) []netfilter.Table {
 	if r == nil {
 		return []netfilter.Table{{Layout: netfilter.Layout{Table: ReturnTable}},
 			{Layout: netfilter.Layout{Table: ReturnTable, Family: nftables.TableFamilyNetdev}}}
 	}
-	return []netfilter.Table{{Layout: linkLayout(*r)}, {Layout: returnLayout(*r)}}
+	return []netfilter.Table{{Layout: linkLayout(*r)}, {Layout: returnLayout(*r, replyOnlyLink)}}
 }
 
 // returnLayout returns the inet table. Its chains, in the order in which packets pass them:
 //
 //	enter      sends packets that a neighbour forwarded to the chain zone_*, before they are tracked
-//	zone_*     tracks flows separately for each neighbour, because a client may use the same port through several
-//	remember   stores the neighbour in the mark of a new flow (chain keep) and marks the flow's packets with it
+//	zone_*     marks them with the neighbor, and tracks flows separately for each neighbor, because a client may use
+//	           the same port through several
+//	keep       stores the neighbor in the mark of a new flow, and drops flows from the namespace's own addresses
 //	datagrams  translates datagrams to the address from which unconnected sockets answer
 //	apart      has no rules, but lets the kernel translate flows whose replies would otherwise be the same
-//	reply      marks replies with the neighbour, by which they are routed
-//	closed     refuses packets that leave by this link for other networks and are not replies, in the chain refused
-func returnLayout(r ReturnPath) netfilter.Layout {
-	mangle, raw := nftables.ChainPriorityMangle, nftables.ChainPriorityRaw
-	zone := netfilter.ZoneChain(netfilter.Rule{Comment: "one zone a neighbour", Exprs: []expr.Any{loadNeighbor(),
-		clearDirectReturnBit()}})
+//	reply      marks replies with the neighbor, by which they are routed, and rejects other packets for the link
+//
+// The kernel runs NAT chains only for the first packet of a flow. Later packets pass one base chain in each direction.
+func returnLayout(r ReturnPath, replyOnlyLink string) netfilter.Layout {
+	zone := netfilter.ZoneChain(netfilter.Rule{Comment: "one mark and zone per neighbor", Exprs: []expr.Any{
+		loadNeighbor(), neighborMark(netfilter.Reg2),
+		&expr.Meta{Key: expr.MetaKeyMARK, Register: netfilter.Reg2, SourceRegister: true}, clearDirectReturnBit()}})
 	enter := netfilter.Chain{Name: "enter", Type: nftables.ChainTypeFilter, Hook: nftables.ChainHookPrerouting,
-		Priority: raw}
-	keep := netfilter.Chain{Name: "keep"}
+		Priority: nftables.ChainPriorityRaw}
+	// The first NAT chain that translates a flow ends the traversal, and a task may have its own NAT chains.
+	keep := netfilter.NATChain("keep", nftables.ChainHookPrerouting,
+		nftables.ChainPriorityRef(*nftables.ChainPriorityConntrack+1),
+		netfilter.Rule{Comment: "spoofed local sources", Exprs: netfilter.Join(
+			netfilter.Interface(expr.MetaKeyIIFNAME, expr.CmpOpEq, r.Interface), netfilter.IPv4.Is(), []expr.Any{
+				&expr.Fib{Register: netfilter.Reg1, FlagSADDR: true, ResultADDRTYPE: true},
+				equals(binaryutil.NativeEndian.PutUint32(unix.RTN_LOCAL)), &expr.Verdict{Kind: expr.VerdictDrop}})})
 	datagrams := netfilter.NATChain("datagrams", nftables.ChainHookPrerouting, nftables.ChainPriorityNATDest)
-	closed := netfilter.Chain{Name: "closed", Type: nftables.ChainTypeFilter, Hook: nftables.ChainHookOutput,
-		Priority: nftables.ChainPriorityFilter}
+	reply := netfilter.Chain{Name: "reply", Type: nftables.ChainTypeRoute, Hook: nftables.ChainHookOutput,
+		Priority: nftables.ChainPriorityMangle, Rules: []netfilter.Rule{{Comment: "replies carry the neighbor",
+			Exprs: netfilter.Join([]expr.Any{&expr.Ct{Key: expr.CtKeyDIRECTION, Register: netfilter.Reg1},
+				equals([]byte{1})}, matchReturnMark(ctMark()), []expr.Any{setMark(), accept()})}}}
 	for _, f := range netfilter.Families {
 		enter.Rules = append(enter.Rules, netfilter.Rule{Comment: "flows of a neighbour's clients, IPv" + f.Suffix,
 			Exprs: append(matchFromNeighbor(r, f), &expr.Verdict{Kind: expr.VerdictGoto, Chain: zone.Name})})
@@ -62,35 +72,25 @@ func returnLayout(r ReturnPath) netfilter.Layout {
 		if a := datagramsOf(r, f); a.IsValid() {
 			datagrams.Rules = append(datagrams.Rules, datagramRule(r, f, a))
 		} else {
-			closed.Rules = append(closed.Rules, replyOnlyRule(r, f))
+			reply.Rules = append(reply.Rules, replyOnlyRule(r, f))
 		}
 	}
-	remember := netfilter.Chain{Name: "remember", Type: nftables.ChainTypeFilter, Hook: nftables.ChainHookPrerouting,
-		Priority: mangle, Rules: []netfilter.Rule{
-			{Comment: "new flows", Exprs: append(netfilter.ConnState(expr.CtStateBitNEW),
-				&expr.Verdict{Kind: expr.VerdictJump, Chain: keep.Name})},
-			{Comment: "its packets carry it", Exprs: netfilter.Join(
-				netfilter.Interface(expr.MetaKeyIIFNAME, expr.CmpOpEq, r.Interface), matchReturnMark(ctMark()),
-				[]expr.Any{ctMark(), setMark()})},
-		}}
+	if replyOnlyLink != "" {
+		reply.Rules = append(reply.Rules, rejectOriginalRule(replyOnlyLink))
+	}
 	l := netfilter.Layout{Table: ReturnTable, Chains: []netfilter.Chain{
-		zone, enter, keep, remember,
-		netfilter.NATChain("apart", nftables.ChainHookInput, nftables.ChainPriorityNATSource),
-		{Name: "reply", Type: nftables.ChainTypeRoute, Hook: nftables.ChainHookOutput, Priority: mangle,
-			Rules: []netfilter.Rule{
-				{Comment: "replies carry the neighbour", Exprs: netfilter.Join(
-					[]expr.Any{&expr.Ct{Key: expr.CtKeyDIRECTION, Register: netfilter.Reg1},
-						&expr.Cmp{Op: expr.CmpOpEq, Register: netfilter.Reg1, Data: []byte{1}}},
-					matchReturnMark(ctMark()), []expr.Any{ctMark(), setMark()})}}},
+		zone, enter, keep, netfilter.NATChain("apart", nftables.ChainHookInput, nftables.ChainPriorityNATSource),
+		netfilter.RefuseSent(refused, unix.NFT_REJECT_ICMPX_HOST_UNREACH),
+		netfilter.RefuseSent(unroutable, unix.NFT_REJECT_ICMPX_NO_ROUTE), reply,
 	}}
 	if len(datagrams.Rules) > 0 {
 		l.Chains = append(l.Chains, datagrams)
 	}
-	if len(closed.Rules) > 0 {
-		l.Chains = append(l.Chains, netfilter.RefuseSent(refused, unix.NFT_REJECT_ICMPX_NO_ROUTE), closed)
-	}
 	return l
 }
+
+// unroutable is the chain that rejects packets for other networks, if the task's default route exists only for replies.
+const unroutable = "unroutable"
 
 // linkLayout returns the netdev table. It writes the neighbour in a packet's mark into the destination of the frame,
 // and drops what the namespace must not send by this link.
@@ -100,11 +100,14 @@ func linkLayout(r ReturnPath) netfilter.Layout {
 			Name: "address", Type: nftables.ChainTypeFilter, Hook: nftables.ChainHookEgress,
 			Priority: nftables.ChainPriorityFilter,
 			Rules: []netfilter.Rule{{Comment: "to the neighbour of the mark", Exprs: netfilter.Join(
-				matchReturnMark(packetMark()), []expr.Any{packetMark(), &expr.Payload{OperationType: expr.PayloadWrite,
-					SourceRegister: netfilter.Reg1, Base: expr.PayloadBaseLLHeader, Offset: dstMACTail, Len: 2}})},
+				matchReturnMark(packetMark()), []expr.Any{&expr.Payload{OperationType: expr.PayloadWrite,
+					SourceRegister: netfilter.Reg1, Base: expr.PayloadBaseLLHeader, Offset: dstMACTail, Len: 2},
+					accept()})},
 				netfilter.DropLost()},
 		}}}
 }
+
+func accept() expr.Any { return &expr.Verdict{Kind: expr.VerdictAccept} }
 
 func ctMark() expr.Any { return &expr.Ct{Key: expr.CtKeyMARK, Register: netfilter.Reg1} }
 
@@ -114,12 +117,13 @@ func setMark() expr.Any {
 	return &expr.Meta{Key: expr.MetaKeyMARK, Register: netfilter.Reg1, SourceRegister: true}
 }
 
-// matchReturnMark matches if the mark that load loads identifies a neighbour of this return path.
+// matchReturnMark matches if the mark that load loads identifies a neighbour of this return path. The mark stays in
+// the first register.
 func matchReturnMark(load expr.Any) []expr.Any {
 	return []expr.Any{load,
-		&expr.Bitwise{SourceRegister: netfilter.Reg1, DestRegister: netfilter.Reg1, Len: 4,
+		&expr.Bitwise{SourceRegister: netfilter.Reg1, DestRegister: netfilter.Reg2, Len: 4,
 			Mask: binaryutil.NativeEndian.PutUint32(netfilter.MarkReplyMask), Xor: make([]byte, 4)},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: netfilter.Reg1,
+		&expr.Cmp{Op: expr.CmpOpEq, Register: netfilter.Reg2,
 			Data: binaryutil.NativeEndian.PutUint32(netfilter.MarkReply)}}
 }
 
@@ -178,6 +182,13 @@ func loadNeighbor() expr.Any {
 	return &expr.Payload{DestRegister: netfilter.Reg1, Base: expr.PayloadBaseLLHeader, Offset: srcMACTail, Len: 2}
 }
 
+// neighborMark computes the mark of replies from the result of loadNeighbor.
+func neighborMark(register uint32) expr.Any {
+	return &expr.Bitwise{SourceRegister: netfilter.Reg1, DestRegister: register, Len: 4,
+		Mask: binaryutil.NativeEndian.PutUint32(^uint32(netfilter.MarkReplyMask)),
+		Xor:  binaryutil.NativeEndian.PutUint32(netfilter.MarkReply)}
+}
+
 // clearDirectReturnBit clears netfilter.DirectReturnBit in the last two bytes of a hardware address, which have been
 // loaded.
 func clearDirectReturnBit() expr.Any {
@@ -205,10 +216,8 @@ func toEntryRules(prefix [4]byte) []netfilter.Rule {
 func keepRule(r ReturnPath, f netfilter.Family) netfilter.Rule {
 	return netfilter.Rule{Comment: "a new flow keeps its neighbour, IPv" + f.Suffix, Exprs: netfilter.Join(
 		matchFromNeighbor(r, f), []expr.Any{
-			loadNeighbor(),
-			&expr.Bitwise{SourceRegister: netfilter.Reg1, DestRegister: netfilter.Reg1, Len: 4,
-				Mask: binaryutil.NativeEndian.PutUint32(^uint32(netfilter.MarkReplyMask)),
-				Xor:  binaryutil.NativeEndian.PutUint32(netfilter.MarkReply)},
+			loadNeighbor(), neighborMark(netfilter.Reg1),
+			setMark(), // a task's own rule may have replaced the packet's mark with the empty mark of the new flow
 			&expr.Ct{Key: expr.CtKeyMARK, Register: netfilter.Reg1, SourceRegister: true}})}
 }
 
@@ -224,5 +233,5 @@ func replyOnlyRule(r ReturnPath, f netfilter.Family) netfilter.Rule {
 	return netfilter.Rule{Comment: "only replies leave here, IPv" + f.Suffix, Exprs: netfilter.Join(
 		netfilter.Interface(expr.MetaKeyOIFNAME, expr.CmpOpEq, r.Interface), f.Is(), notReply(),
 		outside(f, f.LoadDest(netfilter.Reg1), r.DirectSources),
-		[]expr.Any{&expr.Verdict{Kind: expr.VerdictGoto, Chain: refused}})}
+		[]expr.Any{&expr.Verdict{Kind: expr.VerdictGoto, Chain: unroutable}})}
 }

@@ -4,6 +4,7 @@ package hostfirewall_test
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/netip"
 	"path/filepath"
@@ -11,10 +12,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/netfilter"
 	"shoal/overlay/netns"
+	"shoal/overlay/netns/netnstest"
 	"shoal/test/framework/need"
 )
 
@@ -153,6 +156,40 @@ func TestLabReplaceKeepsFlows(t *testing.T) {
 	}
 	if flows != 1 {
 		t.Errorf("the client's datagrams belong to %d flows, want 1", flows)
+	}
+}
+
+// With accept_local, only the return path keeps a spoofed datagram from making a UDP server reply to itself.
+func TestLabReturnPathDropsOwnSources(t *testing.T) {
+	need.Feature(t, "nft", hostfirewall.Probe(t.Context()))
+	need.Feature(t, "nft-egress", hostfirewall.ProbeReturn(t.Context()))
+	task, neighbor := newNamespace(t, "spoofed"), newNamespace(t, "spoofer")
+	const own, client = "172.18.0.2", "192.0.2.9"
+	run(t, task, "ip link add eth0 address 02:42:0a:00:00:03 type veth peer name eth0 netns "+filepath.Base(neighbor),
+		"ip addr add 10.0.0.3/24 dev eth0", "ip addr add "+own+" dev lo", "ip link set eth0 up",
+		"sysctl -qw net.ipv4.conf.eth0.accept_local=1 net.ipv4.conf.all.rp_filter=0 net.ipv4.conf.eth0.rp_filter=0")
+	run(t, neighbor, "ip link set eth0 address 02:42:a9:fe:00:07 up", "ip addr add 10.0.0.2/24 dev eth0",
+		"ip addr add "+own+" dev lo", "ip addr add "+client+" dev lo",
+		"ip neigh add 10.0.0.3 lladdr 02:42:0a:00:00:03 dev eth0")
+	translate(t, hostfirewall.New(), hostfirewall.Firewall{Namespace: task, ReplyOnlyLink: "eth0",
+		ReturnPath: &hostfirewall.ReturnPath{Interface: "eth0", NeighborPrefix: [4]byte{2, 0x42, 0xa9, 0xfe}}})
+	server, err := netnstest.ListenPacket(t.Context(), task, "udp4", ":80")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer server.Close()
+	for _, source := range []string{own, own, client} { // NAT chains see a second packet only if the first was dropped
+		conn, err := netnstest.ListenPacket(t.Context(), neighbor, "udp4", source+":9000")
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = conn.WriteTo([]byte("?"), &net.UDPAddr{IP: net.IPv4(10, 0, 0, 3), Port: 80})
+		if err := errors.Join(err, conn.Close(), server.SetDeadline(time.Now().Add(time.Minute))); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if _, from, err := server.ReadFrom(make([]byte, 1)); err != nil || from.String() != client+":9000" {
+		t.Errorf("the first datagram came from %v, want %s: %v", from, client, err)
 	}
 }
 

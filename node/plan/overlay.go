@@ -189,10 +189,10 @@ func (c *compiler) sandbox(l Local) vxlan.Sandbox {
 			Name: nameOf(n), NetworkID: n.ID,
 			MAC: MAC(addrs[0].Addr()), Addrs: addrs, MTU: max(mtu, maxMTU),
 		}
+		iface.Sysctls = endpointSysctls(l.Task, n.ID, iface.Name)
 		if n == c.ingress {
 			c.addReturn(&s, &iface, c.gateways(l))
 		}
-		iface.Sysctls = endpointSysctls(l.Task, n.ID, iface.Name)
 		s.Routes = append(s.Routes, otherSubnets(n, iface)...)
 		if maxMTU != 0 {
 			limitRoutes(&s, iface, mtu)
@@ -302,6 +302,12 @@ func (c *compiler) addReturn(s *vxlan.Sandbox, iface *vxlan.Interface, gateways 
 	mask := uint32(netfilter.MarkReplyMask)
 	if s.Untracked {
 		mask &^= netfilter.MarkPortChoice
+	} else if !c.in.Self.RequiresSNAT {
+		// In a namespace with routing rules, the kernel looks up a route to the source of each datagram, only to reject
+		// the namespace's own addresses. The return path rejects them once per flow instead.
+		sysctls := map[string]string{"net.ipv4.conf." + iface.Name + ".accept_local": "1"}
+		maps.Copy(sysctls, iface.Sysctls)
+		iface.Sysctls = sysctls
 	}
 	for _, way := range []returnRoute{returnRoute4, returnRoute6} {
 		same := func(p netip.Prefix) bool { return p.Addr().Is6() == way.six }

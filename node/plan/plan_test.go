@@ -305,6 +305,7 @@ func TestSandbox(t *testing.T) {
 	want.Interfaces[0].Sysctls = map[string]string{"net.ipv6.conf.eth0.disable_ipv6": "1"}
 	want.Interfaces[1].Sysctls = map[string]string{"net.ipv6.conf.eth1.disable_ipv6": "1"}
 	out := Compile(in)
+	want.Interfaces[0].Sysctls["net.ipv4.conf.eth0.accept_local"] = "1"
 	if !reflect.DeepEqual(out.Overlay.Sandboxes, []vxlan.Sandbox{want}) {
 		t.Errorf("got  %+v\nwant %+v", out.Overlay.Sandboxes, want)
 	}
