@@ -13,12 +13,12 @@
 
 // backend_path describes how frames reach a backend.
 struct backend_path {
-	struct ethhdr eth;
+	struct ethernet eth;
 	struct fdb_entry to;
 };
 
 struct decision {
-	__u64 version; // see find_decision
+	__u64 version; // see current_version
 	__u64 expires_ns;
 	struct connection c;
 	struct backend_path path; // only for DIR_ORIGINAL
@@ -40,28 +40,49 @@ struct {
 	__type(value, __u64);
 } syn_counts SEC(".maps");
 
-// find_decision returns the cache entry for a packet, or NULL if the packet can neither use nor store a decision. valid
-// is set if the entry applies to the packet. Otherwise find_decision prepares the entry for store_decision.
-static __always_inline struct decision *find_decision(const struct packet *p, enum ct_dir dir, bool host_mode,
-						      bool *valid)
+static __always_inline __u32 decision_index(const struct flow *f, enum ct_dir dir)
 {
-	const struct flow *f = &p->flow;
-	__u32 zero = 0, hash = f->source.ip[3] + f->dest.ip[3] + bpf_ntohs(f->source_port) + bpf_ntohs(f->dest_port);
-	__u32 index = (hash * 0x9e3779b1 >> (32 - DECISION_BITS) & ~1) | dir;
-	struct decision *d = bpf_map_lookup_elem(&decisions, &index);
-	__u64 *syns = bpf_map_lookup_elem(&syn_counts, &index), *lease_ns = bpf_map_lookup_elem(&lease, &zero);
-	if (!d || !syns || !lease_ns)
-		return NULL;
-	if (p->tcp_flags & SYN)
+	__u32 hash = f->source.ip[3] + f->dest.ip[3] + bpf_ntohs(f->source_port) + bpf_ntohs(f->dest_port);
+	return (hash * 0x9e3779b1 >> (32 - DECISION_BITS) & ~1) | dir;
+}
+
+// current_version returns the version that a valid decision has, or 0 without a lease. Both of its terms only grow.
+static __always_inline __u64 current_version(__u32 *index, bool count_syn)
+{
+	__u32 zero = 0;
+	__u64 *syns = bpf_map_lookup_elem(&syn_counts, index), *lease_ns = bpf_map_lookup_elem(&lease, &zero);
+	if (!syns || !lease_ns)
+		return 0;
+	if (count_syn)
 		__sync_fetch_and_add(syns, 1);
-	if (p->tcp_flags & (SYN | FIN | RST) || !*lease_ns)
+	return *lease_ns ? *lease_ns + *syns : 0;
+}
+
+// find_decision returns the valid decision for a packet, or NULL. It changes nothing, because it also sees the packets
+// for the host's own ports.
+static __always_inline struct decision *find_decision(const struct packet *p, enum ct_dir dir)
+{
+	if (p->tcp_flags & (SYN | FIN | RST))
 		return NULL;
-	// Both terms only grow. They are read before the conntrack entry, so a concurrent change takes effect.
-	__u64 version = *lease_ns + *syns;
-	*valid = d->version == version && bpf_ktime_get_coarse_ns() < d->expires_ns && d->c.proto == p->proto &&
-		 d->c.host_mode == host_mode &&
-		 (dir == DIR_ORIGINAL ? same_flow(f, &d->c.pre_nat) : is_reverse(f, &d->c.post_nat));
-	if (!*valid) {
+	const struct flow *f = &p->flow;
+	__u32 index = decision_index(f, dir);
+	struct decision *d = bpf_map_lookup_elem(&decisions, &index);
+	if (!d || d->c.proto != p->proto ||
+	    !(dir == DIR_ORIGINAL ? same_flow(f, &d->c.pre_nat) : is_reverse(f, &d->c.post_nat)))
+		return NULL;
+	return d->version == current_version(&index, false) && bpf_ktime_get_coarse_ns() < d->expires_ns ? d : NULL;
+}
+
+// prepare_decision returns the cache entry for store_decision, or NULL if the packet cannot store a decision. It must
+// precede the conntrack lookup, so that a concurrent change takes effect.
+static __always_inline struct decision *prepare_decision(const struct packet *p, enum ct_dir dir)
+{
+	__u32 index = decision_index(&p->flow, dir);
+	__u64 version = current_version(&index, p->tcp_flags & SYN);
+	if (!version || p->tcp_flags & (SYN | FIN | RST))
+		return NULL;
+	struct decision *d = bpf_map_lookup_elem(&decisions, &index);
+	if (d) {
 		d->version = version;
 		d->expires_ns = 0;
 	}

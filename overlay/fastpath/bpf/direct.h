@@ -46,10 +46,10 @@ static __always_inline int try_direct_return(struct __sk_buff *skb, __u32 entry_
 // forward_direct_reply sends a frame whose destination allows direct return to the client, or else to the entry node.
 static __noinline int forward_direct_reply(struct __sk_buff *skb)
 {
-	struct ethhdr *eth = pull_headers(skb, sizeof(*eth));
+	struct ethernet *eth = pull_headers(skb, sizeof(*eth));
 	if (!eth)
 		return TC_ACT_SHOT;
-	struct ethhdr inner = *eth;
+	struct ethernet inner = *eth;
 	inner.h_dest[4] &= ~DIRECT_RETURN_BIT;
 	struct fdb_entry *entry_node = fdb_lookup(cfg_mesh_vni, inner.h_dest);
 	if (!entry_node || !entry_node->vtep)

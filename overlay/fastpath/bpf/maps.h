@@ -64,7 +64,7 @@ static __always_inline bool is_layer3_link(__u32 ifindex)
 volatile const __u32 cfg_mesh_vni;              // of the ingress network. If 0, all published ports use the slow path
 volatile const __u32 cfg_mesh_mtu;              // of the ingress network
 volatile const __s32 cfg_mesh_netns_id;         // of the ingress namespace, which contains the kernel's load balancer
-volatile const __u8 cfg_mesh_mac[6];            // of that load balancer
+volatile const __u16 cfg_mesh_mac[3];           // of that load balancer
 volatile const struct address cfg_mesh_addr[2]; // of that load balancer, IPv4 and IPv6: the host's DNAT target
 volatile const __u32 cfg_client_ifindexes[MAX_CLIENT_LINKS]; // the NICs on which clients arrive
 volatile const __u32 cfg_hash_seed;                          // of that load balancer's source hash
@@ -110,7 +110,7 @@ SPARSE_MAP(ways, BPF_MAP_TYPE_HASH, 262144, struct fdb_key, struct fdb_entry);
 static __always_inline struct fdb_entry *fdb_lookup(__u32 vni, const __u8 *mac)
 {
 	struct fdb_key key = {.vni = vni};
-	__builtin_memcpy(key.mac, mac, ETH_ALEN);
+	__builtin_memcpy(key.mac, (const __u16 *)mac, ETH_ALEN);
 	return bpf_map_lookup_elem(&ways, &key);
 }
 

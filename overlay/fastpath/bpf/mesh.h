@@ -13,8 +13,9 @@
 //	6. For a local task, from_client redirects the frame to the transit veth, where to_task delivers it. For a
 //	   remote task, it encapsulates and transmits the frame. from_wire and to_task deliver it on that node.
 //
-// Later packets find a cached decision (decisions.h) or the conntrack entry in step 2, and continue at step 5. The task
-// sends its replies to the MAC address of the entry node's load balancer, where forward_reply reverses the translation.
+// Later packets find a cached decision (decisions.h) in step 1 or the conntrack entry in step 2, and continue at step
+// 5. The task sends its replies to the MAC address of the entry node's load balancer, where forward_reply reverses the
+// translation.
 
 static __always_inline void count_packet(const struct connection *c, enum ct_dir dir, __u32 bytes)
 {
@@ -34,8 +35,8 @@ static __always_inline void count_packet(const struct connection *c, enum ct_dir
 static __always_inline void copy_mesh_mac(__u8 *mac)
 {
 #pragma unroll
-	for (int i = 0; i < ETH_ALEN; i++)
-		mac[i] = cfg_mesh_mac[i];
+	for (int i = 0; i < ETH_ALEN / 2; i++)
+		((__u16 *)mac)[i] = cfg_mesh_mac[i];
 }
 
 static __always_inline bool is_mesh_mac(const __u8 *mac)
@@ -89,7 +90,7 @@ static __always_inline bool may_set_up(__u8 proto, const struct flow *f, __u8 po
 static __always_inline bool locate_backend(struct backend_path *path, const struct connection *c, bool ipv6)
 {
 	const struct address *addr = &c->post_nat.dest;
-	path->eth = (struct ethhdr){.h_proto = ether_type(ipv6), .h_dest = {0x02, 0x42}};
+	path->eth = (struct ethernet){.h_proto = ether_type(ipv6), .h_dest = {0x02, 0x42}};
 	copy_mesh_mac(path->eth.h_source);
 	if (ipv6) {
 		struct fdb_key *neighbor = bpf_map_lookup_elem(&neighbors, addr);
@@ -151,13 +152,7 @@ static __always_inline bool new_connection(struct __sk_buff *skb, const struct p
 static __always_inline bool find_connection(struct __sk_buff *skb, const struct packet *p, __u8 port_flags,
 					    struct connection *c, struct backend_path *path, bool ipv6)
 {
-	bool cached = false;
-	struct decision *d = find_decision(p, DIR_ORIGINAL, c->host_mode, &cached);
-	if (d && cached) {
-		*c = d->c;
-		*path = d->path;
-		return true;
-	}
+	struct decision *d = prepare_decision(p, DIR_ORIGINAL);
 	struct flow lb_flow;
 	c->pre_nat = p->flow;
 	get_lb_flow(&lb_flow, c, ipv6);
@@ -190,6 +185,15 @@ static __always_inline bool find_connection(struct __sk_buff *skb, const struct 
 	return new_connection(skb, p, port_flags, c, path, ipv6);
 }
 
+static __always_inline int apply_dnat(struct __sk_buff *skb, struct packet *p, const struct connection *c, bool ipv6)
+{
+	p->hops -= c->host_mode; // host mode does not pass the ingress namespace
+	if (!nat_packet(skb, ETH_HLEN, p, &c->post_nat, ipv6))
+		return TC_ACT_SHOT;
+	count_packet(c, DIR_ORIGINAL, skb->len - ETH_HLEN);
+	return TC_ACT_OK;
+}
+
 // dnat_request translates a client's packet and finds the path to its backend. It returns TC_ACT_OK on success, and
 // otherwise the action for the packet.
 static __always_inline int dnat_request(struct __sk_buff *skb, struct backend_path *path, bool ipv6)
@@ -197,6 +201,11 @@ static __always_inline int dnat_request(struct __sk_buff *skb, struct backend_pa
 	struct packet p;
 	if (!parse_packet(skb, ETH_HLEN, &p, ipv6))
 		return TC_ACT_UNSPEC;
+	struct decision *d = find_decision(&p, DIR_ORIGINAL);
+	if (d) {
+		*path = d->path;
+		return fits_mtu(skb, ETH_HLEN, backend_mtu(&d->c), ipv6) ? apply_dnat(skb, &p, &d->c, ipv6) : TC_ACT_UNSPEC;
+	}
 	__u8 *flags = lookup_port(p.proto, &p.flow, ipv6);
 	if (!flags)
 		return TC_ACT_UNSPEC;
@@ -205,11 +214,7 @@ static __always_inline int dnat_request(struct __sk_buff *skb, struct backend_pa
 		c.vrid = vrid_of(&p.flow.dest);
 	if (!fits_mtu(skb, ETH_HLEN, backend_mtu(&c), ipv6) || !find_connection(skb, &p, *flags, &c, path, ipv6))
 		return TC_ACT_UNSPEC;
-	p.hops -= c.host_mode; // host mode does not pass the ingress namespace
-	if (!nat_packet(skb, ETH_HLEN, &p, &c.post_nat, ipv6))
-		return TC_ACT_SHOT;
-	count_packet(&c, DIR_ORIGINAL, skb->len - ETH_HLEN);
-	return TC_ACT_OK;
+	return apply_dnat(skb, &p, &c, ipv6);
 }
 
 static __always_inline bool can_reply(struct __sk_buff *skb, __u32 l3_off, const struct next_hop *hop, bool ipv6)
@@ -222,23 +227,14 @@ static __always_inline bool can_reply(struct __sk_buff *skb, __u32 l3_off, const
 static __always_inline struct next_hop *find_client(struct __sk_buff *skb, __u32 l3_off, const struct packet *p,
 						    struct connection *c, bool ipv6)
 {
-	struct next_hop *hop;
-	bool dir_matches, cached = false;
-	struct decision *d = find_decision(p, DIR_REPLY, c->host_mode, &cached);
-	if (d && cached) {
-		hop = hop_entry(&d->c.pre_nat.dest, &d->c.pre_nat.source, p->proto, backend_mtu(c), &cached);
-		if (cached && can_reply(skb, l3_off, hop, ipv6)) {
-			*c = d->c;
-			return hop;
-		}
-		d->expires_ns = 0;
-	}
+	bool dir_matches;
+	struct decision *d = prepare_decision(p, DIR_REPLY);
 	reverse_flow(&c->post_nat, &p->flow);
 	struct nf_conn *ct =
 		ct_lookup(skb, backend_entry_netns(c), p->proto, &c->post_nat, DIR_REPLY, &dir_matches, ipv6);
 	if (!ct)
 		return NULL;
-	hop = NULL;
+	struct next_hop *hop = NULL;
 	enum ct_verdict verdict = CT_SLOW_PATH;
 	if (dir_matches && ct_read_connection(skb, ct, c, ipv6)) {
 		if (lookup_port(p->proto, &c->pre_nat, ipv6)) {
@@ -259,6 +255,20 @@ static __always_inline struct next_hop *find_client(struct __sk_buff *skb, __u32
 // caller verifies the checksum, because the stack has no room for both functions.
 #define REDIRECT_IF_INTACT (TC_ACT_VALUE_MAX + 1)
 
+static __always_inline int send_reply(struct __sk_buff *skb, __u32 l3_off, const struct packet *p,
+				      const struct connection *c, struct next_hop *hop, bool ipv6)
+{
+	if (l3_off > ETH_HLEN && !vxlan_decap(skb, true, ipv6))
+		return TC_ACT_UNSPEC;
+	struct flow reply;
+	reverse_flow(&reply, &c->pre_nat);
+	if (!nat_packet(skb, ETH_HLEN, p, &reply, ipv6))
+		return TC_ACT_SHOT;
+	count_packet(c, DIR_REPLY, skb->len - ETH_HLEN);
+	int action = send_to_next_hop(skb, hop, ipv6);
+	return is_layer3_link(hop->ifindex) && !c->host_mode && action == TC_ACT_REDIRECT ? REDIRECT_IF_INTACT : action;
+}
+
 // forward_reply reverses the DNAT of a task's packet and sends it to the client. The packet is still encapsulated if
 // l3_off exceeds ETH_HLEN.
 static __always_inline int forward_reply(struct __sk_buff *skb, __u32 l3_off, bool host_mode, bool ipv6)
@@ -267,18 +277,18 @@ static __always_inline int forward_reply(struct __sk_buff *skb, __u32 l3_off, bo
 	if (!parse_packet(skb, l3_off, &p, ipv6))
 		return TC_ACT_UNSPEC;
 	p.hops -= host_mode;
+	struct decision *d = find_decision(&p, DIR_REPLY);
+	if (d && d->c.host_mode == host_mode) {
+		bool valid;
+		const struct flow *f = &d->c.pre_nat;
+		struct next_hop *hop = hop_entry(&f->dest, &f->source, p.proto, backend_mtu(&d->c), &valid);
+		if (valid && can_reply(skb, l3_off, hop, ipv6))
+			return send_reply(skb, l3_off, &p, &d->c, hop, ipv6);
+	}
 	struct connection c = {.proto = p.proto, .host_mode = host_mode};
 	keep_in_memory(&c);
 	struct next_hop *hop = find_client(skb, l3_off, &p, &c, ipv6);
-	if (!hop || (l3_off > ETH_HLEN && !vxlan_decap(skb, true, ipv6)))
-		return TC_ACT_UNSPEC;
-	struct flow reply;
-	reverse_flow(&reply, &c.pre_nat);
-	if (!nat_packet(skb, ETH_HLEN, &p, &reply, ipv6))
-		return TC_ACT_SHOT;
-	count_packet(&c, DIR_REPLY, skb->len - ETH_HLEN);
-	int action = send_to_next_hop(skb, hop, ipv6);
-	return !host_mode && is_layer3_link(hop->ifindex) && action == TC_ACT_REDIRECT ? REDIRECT_IF_INTACT : action;
+	return hop ? send_reply(skb, l3_off, &p, &c, hop, ipv6) : TC_ACT_UNSPEC;
 }
 
 // These are not inlined, so that each has its own stack frame. A frame and its caller's frame share 512 bytes.
@@ -300,12 +310,12 @@ static __noinline int send_to_remote_backend(struct __sk_buff *skb, const struct
 	}
 	// Fall back to the VXLAN device. The host's stack is not an option, because its conntrack may reject the
 	// packet.
-	__u8 own[ETH_ALEN];
+	__u8 own[ETH_ALEN] __attribute__((aligned(2)));
 	copy_mesh_mac(own);
 	struct fdb_entry *balancer = fdb_lookup(cfg_mesh_vni, own);
 	if (!balancer || !set_ethernet_header(skb, &path->eth))
 		return TC_ACT_SHOT;
-	return bpf_redirect_peer(balancer->host_ifindex, 0);
+	return cross_transit(skb, balancer->host_ifindex, HINT_NONE, 0);
 }
 
 // from_client forwards a packet for a published port to its backend.
@@ -321,7 +331,8 @@ static __always_inline int from_client(struct __sk_buff *skb, bool ipv6)
 		return has_valid_checksum(skb) ? send_to_remote_backend(skb, &path) : TC_ACT_SHOT;
 	if (!set_ethernet_header(skb, &path.eth))
 		return TC_ACT_SHOT;
-	return bpf_redirect_peer(path.to.host_ifindex, 0);
+	// In host mode, host_ifindex is the task's own veth, and no program reads the hint.
+	return cross_transit(skb, path.to.host_ifindex, HINT_TASK, path.to.task_ifindex);
 }
 
 // forward_mesh_reply calls forward_reply for a frame of any EtherType that is addressed to the load balancer.

@@ -89,7 +89,7 @@ static __always_inline struct next_hop *lookup_next_hop(struct __sk_buff *skb, c
 // keeps the neighbor entry up to date. For a layer 3 interface, bpf_redirect removes the Ethernet header.
 static __always_inline int send_to_next_hop(struct __sk_buff *skb, struct next_hop *hop, bool ipv6)
 {
-	struct ethhdr *eth = (void *)(long)skb->data;
+	struct ethernet *eth = (void *)(long)skb->data;
 	if ((void *)(eth + 1) > (void *)(long)skb->data_end)
 		return TC_ACT_SHOT;
 	eth->h_proto = ether_type(ipv6);
@@ -128,7 +128,7 @@ static __always_inline int send_to_node6(struct __sk_buff *skb, __u32 ifindex)
 		return bpf_redirect_neigh(ifindex, NULL, 0, 0);
 	if (skb->len - ETH_HLEN <= hop->mtu)
 		return send_to_next_hop(skb, hop, true);
-	struct ethhdr inner = h->tunnel.inner;
+	struct ethernet inner = h->tunnel.inner;
 	if (!vxlan_decap(skb, false, inner.h_proto == ether_type(true)) || !set_ethernet_header(skb, &inner))
 		return TC_ACT_SHOT;
 	return TC_ACT_UNSPEC;

@@ -1,5 +1,11 @@
 // Header parsing, checksums and NAT. l3_off is the offset of a packet's IP header in the frame.
 
+// ethernet is struct ethhdr without the attribute packed, which would make clang copy it byte by byte.
+struct ethernet {
+	__u8 h_dest[ETH_ALEN], h_source[ETH_ALEN];
+	__be16 h_proto;
+};
+
 // pull_headers makes the first bytes of the frame readable and returns the frame, or NULL. A NIC may have left these
 // bytes in page fragments.
 static __always_inline void *pull_headers(struct __sk_buff *skb, __u32 length)
@@ -63,8 +69,18 @@ static __always_inline __u16 csum_fold(__u32 sum)
 	return ~(sum + (sum >> 16));
 }
 
+static __always_inline __u32 fold64(__u64 sum)
+{
+	sum = (sum & 0xffffffff) + (sum >> 32);
+	return sum + (sum >> 32);
+}
+
 // ip4_csum returns the checksum of an IPv4 header without options. It returns 0 if the header's checksum is correct.
-static __always_inline __u16 ip4_csum(const void *ip) { return csum_fold(sum_words(ip, sizeof(struct iphdr) / 2)); }
+static __always_inline __u16 ip4_csum(const void *ip)
+{
+	const __u32 *word = ip;
+	return csum_fold(fold64((__u64)word[0] + word[1] + word[2] + word[3] + word[4]));
+}
 
 #define TCP_DATA_OFFSET 12 // the byte with the length of the TCP header
 
@@ -193,12 +209,6 @@ static __always_inline bool rewrite_ip4(struct __sk_buff *skb, __u32 l3_off, con
 
 // csum_delta returns the incremental checksum update for a changed word (RFC 1624).
 static __always_inline __u64 csum_delta(__u32 before, __u32 after) { return (__u64)~before + after; }
-
-static __always_inline __u32 fold64(__u64 sum)
-{
-	sum = (sum & 0xffffffff) + (sum >> 32);
-	return sum + (sum >> 32);
-}
 
 // nat_packet rewrites the addresses and ports of the packet p to those of another flow.
 static __always_inline bool nat_packet(struct __sk_buff *skb, __u32 l3_off, const struct packet *p,

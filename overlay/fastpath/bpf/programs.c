@@ -54,6 +54,7 @@ char _license[] SEC("license") = "GPL";
 #include "checksum.h"  // verification of TCP and UDP checksums
 #include "vxlan.h"     // encapsulation and decapsulation
 #include "nexthop.h"   // cached FIB lookups, and transmission
+#include "transit.h"   // hints between the programs at a transit veth
 #include "silence.h"   // early detection of failed nodes
 #include "conntrack.h" // lookup, creation and refresh of conntrack entries
 #include "decisions.h" // a cache in front of conntrack
@@ -63,7 +64,7 @@ char _license[] SEC("license") = "GPL";
 
 // has_valid_source reports whether a task uses its own MAC and IP address. Other frames go to the bridge, which filters
 // them. IPv6 other than TCP and UDP also goes there, because neighbor discovery claims an address in its payload.
-static __always_inline bool has_valid_source(const struct source_addrs *own, const struct ethhdr *eth, void *end)
+static __always_inline bool has_valid_source(const struct source_addrs *own, const struct ethernet *eth, void *end)
 {
 	if (!same_mac(eth->h_source, own->mac))
 		return false;
@@ -88,7 +89,7 @@ static __always_inline bool has_valid_source(const struct source_addrs *own, con
 static __always_inline struct source_addrs *verify_source(struct __sk_buff *skb)
 {
 	void *end = (void *)(long)skb->data_end;
-	struct ethhdr *eth = (void *)(long)skb->data;
+	struct ethernet *eth = (void *)(long)skb->data;
 	// The kernel has already moved a VLAN tag from the frame to the skb's metadata.
 	if ((void *)(eth + 1) > end || skb->vlan_present)
 		return NULL;
@@ -102,10 +103,10 @@ static __always_inline struct source_addrs *verify_source(struct __sk_buff *skb)
 SEC("tc") int from_task(struct __sk_buff *skb)
 {
 	struct source_addrs *own = verify_source(skb);
-	struct ethhdr *frame = (void *)(long)skb->data;
+	struct ethernet *frame = (void *)(long)skb->data;
 	if (!own || (void *)(frame + 1) > (void *)(long)skb->data_end)
 		return TC_ACT_UNSPEC;
-	struct ethhdr eth = *frame;
+	struct ethernet eth = *frame;
 	// On the ingress network, a task may send only to entry nodes. The bridge drops and counts other frames.
 	if (cfg_is_ingress && (eth.h_dest[2] != 169 || eth.h_dest[3] != 254))
 		return TC_ACT_UNSPEC;
@@ -117,7 +118,7 @@ SEC("tc") int from_task(struct __sk_buff *skb)
 		return TC_ACT_UNSPEC;
 	if (!to->vtep) {
 		if (!to->task_ifindex) // the node's own load balancer: to_wire handles the reply
-			return bpf_redirect_peer(cfg_transit_ifindex, 0);
+			return cross_transit(skb, cfg_transit_ifindex, HINT_NONE, 0);
 		bpf_skb_change_type(skb, PACKET_HOST);
 		return bpf_redirect_peer(to->task_ifindex, 0);
 	}
@@ -127,7 +128,7 @@ SEC("tc") int from_task(struct __sk_buff *skb)
 	if (!fits_mtu(skb, ETH_HLEN, to->mtu, eth.h_proto == ether_type(true)))
 		return TC_ACT_UNSPEC;
 	if ((direct && own->direct_return) || vxlan_encap(skb, &eth, to->vtep, cfg_vni))
-		return bpf_redirect_peer(cfg_transit_ifindex, 0);
+		return cross_transit(skb, cfg_transit_ifindex, to->layer3 ? HINT_NONE : HINT_NIC, to->host_ifindex);
 	return TC_ACT_UNSPEC;
 }
 
@@ -156,18 +157,20 @@ SEC("tc") int from_bridge(struct __sk_buff *skb)
 		skb->mark = 0;
 		return TC_ACT_UNSPEC;
 	}
-	struct ethhdr *eth = (void *)(long)skb->data;
+	struct ethernet *eth = (void *)(long)skb->data;
 	if ((void *)(eth + 1) > (void *)(long)skb->data_end || skb->vlan_present ||
 	    (eth->h_proto != ether_type(false) && eth->h_proto != ether_type(true)))
 		return TC_ACT_UNSPEC;
 	struct fdb_entry *to = fdb_lookup(cfg_vni, eth->h_dest);
-	return to && !to->vtep && !to->task_ifindex ? bpf_redirect_peer(cfg_transit_ifindex, 0) : TC_ACT_UNSPEC;
+	if (!to || to->vtep || to->task_ifindex)
+		return TC_ACT_UNSPEC;
+	return cross_transit(skb, cfg_transit_ifindex, HINT_NONE, 0);
 }
 
 // to_bridge watches the SYNs of the connections that the kernel's load balancer sets up. It changes no packet.
 SEC("tc") int to_bridge(struct __sk_buff *skb)
 {
-	struct ethhdr *eth = (void *)(long)skb->data;
+	struct ethernet *eth = (void *)(long)skb->data;
 	if ((void *)(eth + 1) > (void *)(long)skb->data_end || !opens_connection(skb))
 		return TC_ACT_UNSPEC;
 	struct fdb_entry *to = fdb_lookup(cfg_vni, eth->h_dest);
@@ -186,6 +189,8 @@ static __noinline int send_encapsulated4(struct __sk_buff *skb)
 	    h->ip.saddr != cfg_vtep4 || h->ip.protocol != IPPROTO_UDP || h->tunnel.udp.dest != cfg_vxlan_port)
 		return TC_ACT_SHOT;
 	__u32 vtep = h->ip.daddr;
+	if (take_hint(skb) == HINT_NIC)
+		return send_to_node4(skb, vtep, hinted_ifindex(skb));
 	struct node *node = bpf_map_lookup_elem(&hosts, &vtep);
 	return node ? send_to_node(skb, vtep, node->ifindex, node->layer3, false) : TC_ACT_SHOT;
 }
@@ -207,7 +212,7 @@ static __noinline int send_encapsulated6(struct __sk_buff *skb)
 // to_wire sends encapsulated frames to other nodes, and replies to the clients of the routing mesh.
 SEC("tc") int to_wire(struct __sk_buff *skb)
 {
-	struct ethhdr *eth = (void *)(long)skb->data;
+	struct ethernet *eth = (void *)(long)skb->data;
 	if ((void *)(eth + 1) > (void *)(long)skb->data_end)
 		return TC_ACT_SHOT;
 	if (is_mesh_mac(eth->h_dest)) {
@@ -263,8 +268,33 @@ static __always_inline __u32 source_vtep6(const struct outer6 *h)
 	return known && same_address(known, &addrs[0]) ? vtep : 0;
 }
 
-// from_node decapsulates a VXLAN datagram and redirects the inner frame to its network's namespace. If the frame is a
-// reply to a client of the routing mesh, from_node sends it straight to the client.
+// deliver_frame decapsulates a VXLAN datagram and redirects the inner frame to its network's namespace. It is not
+// inlined, because Linux 6.1 leaves only 64 bytes of stack for from_wire.
+static __noinline int deliver_frame(struct __sk_buff *skb)
+{
+	struct tunnel *t = (void *)(long)skb->data + ETH_HLEN + ip_hlen(cfg_underlay6);
+	if ((void *)(t + 1) > (void *)(long)skb->data_end)
+		return TC_ACT_UNSPEC;
+	struct ethernet inner = t->inner;
+	struct fdb_entry *to = fdb_lookup(t->vni, inner.h_dest);
+	if (!to || to->vtep)
+		return TC_ACT_UNSPEC;
+	enum hint hint = to->task_ifindex ? HINT_TASK : HINT_NONE;
+	bool ipv6 = inner.h_proto == ether_type(true);
+	bool may_be_segmented = hint == HINT_NONE || may_be_udp(skb, ETH_HLEN + vxlan_overhead(cfg_underlay6), ipv6);
+	if (may_be_segmented && !skb->gso_size && is_on_detour(skb))
+		return TC_ACT_UNSPEC;
+	if (!vxlan_decap(skb, may_be_segmented, ipv6)) {
+		start_detour(skb);
+		return TC_ACT_UNSPEC;
+	}
+	if (!set_ethernet_header(skb, &inner))
+		return TC_ACT_SHOT;
+	return cross_transit(skb, to->host_ifindex, hint, to->task_ifindex);
+}
+
+// from_node checks the sender of a VXLAN datagram, and delivers the inner frame. If the frame is a reply to a client of
+// the routing mesh, from_node sends it straight to the client.
 static __always_inline int from_node(struct __sk_buff *skb, bool outer_ipv6)
 {
 	__u32 l3_off = ETH_HLEN + vxlan_overhead(outer_ipv6);
@@ -282,27 +312,15 @@ static __always_inline int from_node(struct __sk_buff *skb, bool outer_ipv6)
 		return TC_ACT_UNSPEC; // the firewall drops datagrams that do not come from a node of the cluster
 	if (!outer_ipv6 && ((struct outer4 *)frame)->ip.daddr != (node->own_vtep4 ?: cfg_vtep4))
 		return TC_ACT_UNSPEC;
-	struct ethhdr inner = t->inner;
-	bool ipv6 = inner.h_proto == ether_type(true);
-	if (ipv6 ? !outer_ipv6 && !cfg_can_decap_ipv6 : inner.h_proto != ether_type(false))
+	__be16 type = t->inner.h_proto;
+	if (type == ether_type(true) ? !outer_ipv6 && !cfg_can_decap_ipv6 : type != ether_type(false))
 		return TC_ACT_UNSPEC;
-	struct fdb_entry *to = fdb_lookup(t->vni, inner.h_dest);
-	if (!to || to->vtep)
-		return TC_ACT_UNSPEC;
-	__u32 transit = to->host_ifindex;
-	bool for_balancer = !to->task_ifindex;
-	if (!skb->gso_size && is_on_detour(skb) && (for_balancer || may_be_udp(skb, l3_off, ipv6)))
-		return TC_ACT_UNSPEC;
-	if (cfg_mesh_vni && for_balancer) {
-		int action = forward_mesh_reply(skb, l3_off, inner.h_proto);
+	if (t->vni == cfg_mesh_vni && is_mesh_mac(t->inner.h_dest)) {
+		int action = !skb->gso_size && is_on_detour(skb) ? TC_ACT_UNSPEC : forward_mesh_reply(skb, l3_off, type);
 		if (action != TC_ACT_UNSPEC)
 			return action;
 	}
-	if (!vxlan_decap(skb, for_balancer || (skb->gso_size && may_be_udp(skb, l3_off, ipv6)), ipv6)) {
-		start_detour(skb);
-		return TC_ACT_UNSPEC;
-	}
-	return set_ethernet_header(skb, &inner) ? bpf_redirect_peer(transit, 0) : TC_ACT_SHOT;
+	return deliver_frame(skb);
 }
 
 // may_forward reports whether a packet without an Ethernet header is for the VXLAN port or for a published port.
@@ -340,7 +358,10 @@ SEC("tc") int from_wire(struct __sk_buff *skb)
 // host's programs could not send go through the bridge to the VXLAN device.
 SEC("tc") int to_task(struct __sk_buff *skb)
 {
-	struct ethhdr *eth = (void *)(long)skb->data;
+	enum hint hint = take_hint(skb);
+	if (hint == HINT_TASK)
+		return bpf_redirect_peer(hinted_ifindex(skb), 0);
+	struct ethernet *eth = (void *)(long)skb->data;
 	if ((void *)(eth + 1) > (void *)(long)skb->data_end)
 		return TC_ACT_SHOT;
 	struct fdb_entry *to = fdb_lookup(cfg_vni, eth->h_dest);

@@ -13,18 +13,18 @@
 struct tunnel {
 	struct udphdr udp;
 	__be32 flags, vni;
-	struct ethhdr inner;
+	struct ethernet inner;
 } __attribute__((packed, aligned(2)));
 
 // outer4 and outer6 are everything that precedes the inner IP header.
 struct outer4 {
-	struct ethhdr eth;
+	struct ethernet eth;
 	struct iphdr ip;
 	struct tunnel tunnel;
 } __attribute__((packed, aligned(2)));
 
 struct outer6 {
-	struct ethhdr eth;
+	struct ethernet eth;
 	struct ipv6hdr ip;
 	struct tunnel tunnel;
 } __attribute__((packed, aligned(2)));
@@ -70,7 +70,7 @@ static __always_inline bool make_room(struct __sk_buff *skb, bool ipv6)
 
 // write_tunnel writes the UDP header without a checksum, the VXLAN header and the inner Ethernet header.
 static __always_inline void write_tunnel(struct tunnel *t, __be16 source_port, __u32 udp_len, __u32 vni,
-					 const struct ethhdr *inner)
+					 const struct ethernet *inner)
 {
 	t->udp.source = source_port;
 	t->udp.dest = cfg_vxlan_port;
@@ -104,7 +104,7 @@ static __always_inline __be16 reserve_ids(struct __sk_buff *skb, __u32 flow)
 	return bpf_htons(id);
 }
 
-static __always_inline bool vxlan_encap4(struct __sk_buff *skb, const struct ethhdr *inner, __u32 vtep, __u32 vni)
+static __always_inline bool vxlan_encap4(struct __sk_buff *skb, const struct ethernet *inner, __u32 vtep, __u32 vni)
 {
 	__u32 flow = flow_hash(skb), udp_len = skb->len - ETH_HLEN + sizeof(struct tunnel);
 	__be16 source_port = bpf_htons(FIRST_DYNAMIC_PORT + flow);
@@ -163,7 +163,7 @@ static __always_inline __u32 sum_packet(struct __sk_buff *skb, bool ipv6)
 
 // vxlan_encap6 always sets the outer UDP checksum, because a VXLAN device on IPv6 drops datagrams without one. eBPF
 // cannot make the kernel compute that checksum for each segment of a GSO packet, so vxlan_encap6 rejects GSO packets.
-static __always_inline bool vxlan_encap6(struct __sk_buff *skb, const struct ethhdr *inner, __u32 vtep, __u32 vni)
+static __always_inline bool vxlan_encap6(struct __sk_buff *skb, const struct ethernet *inner, __u32 vtep, __u32 vni)
 {
 	__u32 flow = flow_hash(skb), udp_len = skb->len - ETH_HLEN + sizeof(struct tunnel), sum = 0;
 	if (!skb->gso_size)
@@ -197,15 +197,15 @@ static __always_inline bool vxlan_encap6(struct __sk_buff *skb, const struct eth
 // vxlan_encap encapsulates the frame, with inner as its inner Ethernet header. send_to_next_hop sets the outer MAC
 // addresses later. vxlan_encap returns false and leaves the frame unchanged if only the VXLAN device can send it, for
 // example because it is already encapsulated.
-static __always_inline bool vxlan_encap(struct __sk_buff *skb, const struct ethhdr *inner, __u32 vtep, __u32 vni)
+static __always_inline bool vxlan_encap(struct __sk_buff *skb, const struct ethernet *inner, __u32 vtep, __u32 vni)
 {
 	return cfg_underlay6 ? vxlan_encap6(skb, inner, vtep, vni) : vxlan_encap4(skb, inner, vtep, vni);
 }
 
 // set_ethernet_header replaces the Ethernet header of a frame whose headers are already readable.
-static __always_inline bool set_ethernet_header(struct __sk_buff *skb, const struct ethhdr *to)
+static __always_inline bool set_ethernet_header(struct __sk_buff *skb, const struct ethernet *to)
 {
-	struct ethhdr *eth = (void *)(long)skb->data;
+	struct ethernet *eth = (void *)(long)skb->data;
 	if ((void *)(eth + 1) > (void *)(long)skb->data_end)
 		return false;
 	*eth = *to;
