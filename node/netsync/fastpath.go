@@ -67,6 +67,9 @@ func (s *Syncer) carried(out plan.Output) fastpath.Desired {
 			d.Mesh.KernelSetupClients = append(d.Mesh.KernelSetupClients, c.Clients)
 		}
 	}
+	for _, l := range out.Firewalls[0].LoopbackSNAT { // the firewall drops them, because the proxy may trust them
+		d.Mesh.KernelSetupClients = append(d.Mesh.KernelSetupClients, netip.PrefixFrom(l.Source, l.Source.BitLen()))
+	}
 	d.Mesh.GatewayMTU, d.Mesh.Direct, d.Mesh.Floating = s.Self().GatewayMTU, s.direct(out), out.FloatingVRIDs()
 	if allowed := out.Firewalls[0].AllowedVTEPs; allowed != nil {
 		d.Nodes = allowed.Addrs

@@ -106,21 +106,22 @@ func isMesh(m hostfirewall.PortMapping) bool {
 		(m.To.Addr() == meshPeer.Addr() || m.To.Addr() == meshPeer6.Addr() || FrontendVRID(m.To.Addr()) != 0)
 }
 
-// isHostMode reports whether the mapping leads to a task behind a bridge of the host, as all of its port do.
+// isHostMode reports whether the mapping leads to the only server of its port, without the load balancer.
 func isHostMode(host hostfirewall.Firewall, m hostfirewall.PortMapping, same []hostfirewall.PortMapping) bool {
-	return (m.Protocol == lb.TCP || m.Protocol == lb.UDP) && behindBridge(host, m) &&
+	return (m.Protocol == lb.TCP || m.Protocol == lb.UDP) && leadsToServer(host, m) &&
 		!slices.ContainsFunc(same, func(o hostfirewall.PortMapping) bool { return o.To != m.To && !o.LeavesPort() })
 }
 
-func behindBridge(host hostfirewall.Firewall, m hostfirewall.PortMapping) bool {
-	return !m.LeavesPort() &&
-		slices.ContainsFunc(host.Masquerade, func(e hostfirewall.Egress) bool { return e.Source.Contains(m.To.Addr()) })
+// leadsToServer reports whether the mapping leads to the HTTP proxy, or to a task behind a bridge of the host.
+func leadsToServer(host hostfirewall.Firewall, m hostfirewall.PortMapping) bool {
+	behindBridge := func(e hostfirewall.Egress) bool { return e.Source.Contains(m.To.Addr()) }
+	return !m.LeavesPort() && (m.Name == ProxyName || slices.ContainsFunc(host.Masquerade, behindBridge))
 }
 
 // HostModeFrontends returns the ports in host mode that the programs may open connections to, each with its task.
 func HostModeFrontends(host hostfirewall.Firewall) (out []*fastpath.Frontend) {
 	mappings := slices.DeleteFunc(slices.Clone(host.PortMappings),
-		func(m hostfirewall.PortMapping) bool { return !behindBridge(host, m) })
+		func(m hostfirewall.PortMapping) bool { return !leadsToServer(host, m) })
 	for _, same := range samePorts(mappings) {
 		if m := same[0]; isHostMode(host, m, same) {
 			out = append(out, &fastpath.Frontend{Protocol: m.Protocol.Number(), HostMode: true,

@@ -117,6 +117,9 @@ func TestUntouchedElsewhere(t *testing.T) {
 	}
 	all := []hostfirewall.PortMapping{port("169.254.128.2:80")}
 	shared := append(all, port("169.254.128.2:81"))
+	proxy := port("169.254.128.2:80")
+	proxy.Name = ProxyName
+	proxied := []hostfirewall.PortMapping{proxy}
 	container, inner := on(ruleset.Dest, []byte{172, 17, 0, 2}), on(ruleset.DestPort, ruleset.Port(81))
 	for _, row := range []struct {
 		name  string
@@ -130,6 +133,9 @@ func TestUntouchedElsewhere(t *testing.T) {
 		{"the published port", ruleset.Ingress, on(ruleset.DestPort, ruleset.Port(80)), all, 0},
 		{"answers", ruleset.Postrouting, on(ruleset.OutLink, ruleset.Link("eth0")), all, 0},
 		{"one of two services with the same port", ruleset.Forward, inner, shared, 0},
+		{"another port than the proxy's", ruleset.Forward, inner, proxied, 1},
+		{"the proxy's port", ruleset.Forward, on(ruleset.DestPort, ruleset.Port(80)), proxied, 0},
+		{"a bridge, which the proxy does not use", ruleset.Bridge, on(ruleset.DestPort, ruleset.Port(80)), proxied, 1},
 	} {
 		rule := ruleset.Rule{If: []ruleset.Condition{row.when}, Action: ruleset.Drop}
 		r := HostRules{ClientLinks: []string{"eth0"}, ClientAddrs: []netip.Addr{at},

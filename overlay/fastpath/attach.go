@@ -48,11 +48,14 @@ func (dp *Datapath) configFor(h hook, host programConfig) programConfig {
 	if h.network != nil && h.program != toWire {
 		config.vni, config.mesh, config.layer3Links = toVNI(h.network.VNI), meshConfig{}, [maxLayer3Links]uint32{}
 	}
+	if h.program == toBridge {
+		config.mesh = meshConfig{vni: host.mesh.vni, mac: host.mesh.mac}
+	}
 	if h.program == toTask {
 		config.bridgeIfindex = uint32(dp.ifindexes[h.network.Namespace][vxlan.BridgeName])
 	}
 	config.isIngress = h.program == fromTask && h.network.Balancer != nil
-	if h.program == fromTask || h.program == fromBridge {
+	if h.program == fromTask || h.program == fromBridge || h.program == toBridge {
 		config.transitIfindex = uint32(dp.ifindexes[h.network.Namespace][vxlan.TransitLink])
 	}
 	return config

@@ -390,6 +390,9 @@ func wantedLinks(d Desired) map[string][]string {
 			out[""] = append(out[""], vxlan.TransitPort(n.ID))
 			out[n.Namespace] = append(out[n.Namespace], vxlan.TransitLink, vxlan.BridgeName)
 		}
+		if n.FastPath && n.Balancer != nil {
+			out[""] = append(out[""], vxlan.BalancerPort(n.ID))
+		}
 	}
 	for _, i := range hostModeInterfaces(d) {
 		out[""] = append(out[""], vxlan.TaskPort(i.task, i.Interface))

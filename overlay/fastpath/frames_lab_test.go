@@ -5,9 +5,12 @@ package fastpath
 import (
 	"bytes"
 	"encoding/binary"
+	"net/netip"
 	"slices"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // The subtests share the loaded program, and use separate client ports.
@@ -17,6 +20,8 @@ func TestLabEntryNode(t *testing.T) {
 		"CountsTCPOptionsOfGSOPackets": countsTCPOptions,
 		"DropsCorruptPackets":          dropsCorruptPackets,
 		"IncrementsOuterID":            incrementsOuterID,
+		"ForgetsRemovedPorts":          forgetsRemovedPorts,
+		"StopsWithoutFDBEntry":         stopsWithoutFDBEntry,
 		"KeepsRepliesInOrder":          keepsRepliesInOrder,
 	} {
 		t.Run(name, func(t *testing.T) { test(entryNode{t, e.dp, e.namespace, e.config}) })
@@ -105,4 +110,38 @@ func keepsRepliesInOrder(e entryNode) {
 		return single == coalesced
 	})
 	eventually("the flow returns to the fast path", func() bool { return reply(port, 0) == forwarded })
+}
+
+// A cached decision skips the lookup of the port, so a new lease must invalidate it.
+func forgetsRemovedPorts(e entryNode) {
+	const port = 6000
+	a := addressPlans[0]
+	request := newFrame(a.client, a.host, port, remotePort, 0, nil)
+	e.receive(clientLink, 0, request)
+	e.receive(nodeLink, 0, a.reply(port, 0, nil))
+	if got, _ := e.receive(clientLink, 0, request); got != forwarded {
+		e.Fatalf("result %d for an open flow", got)
+	}
+	var flags uint8
+	ports, key := e.dp.maps.Ports, publishedKey(unix.IPPROTO_UDP, netip.AddrPortFrom(a.host, remotePort))
+	e.must(ports.LookupAndDelete(key, &flags), e.dp.maps.setLease(time.Hour))
+	defer func() { e.must(ports.Put(key, flags)) }()
+	if got, _ := e.receive(clientLink, 0, request); got != slowPath {
+		e.Errorf("result %d after the port was removed", got)
+	}
+}
+
+// clearPinnedFDBs relies on this.
+func stopsWithoutFDBEntry(e entryNode) {
+	const port = 7000
+	a := addressPlans[0]
+	e.receive(clientLink, 0, newFrame(a.client, a.host, port, remotePort, 0, nil))
+	var entry bpfFdbEntry
+	balancer := bpfFdbKey{Vni: toVNI(1), Mac: entryMAC}
+	e.must(e.dp.maps.Ways.LookupAndDelete(balancer, &entry))
+	without, _ := e.receive(nodeLink, 0, a.reply(port, 0, nil))
+	e.must(e.dp.maps.Ways.Put(balancer, entry))
+	if with, _ := e.receive(nodeLink, 0, a.reply(port, 0, nil)); without != slowPath || with != forwarded {
+		e.Errorf("result %d without the entry of the load balancer, and %d with it", without, with)
+	}
 }

@@ -45,3 +45,23 @@ func (t tables) addGatewayPorts(interfaces []taskInterface, ifindexes map[string
 	}
 	return hooks
 }
+
+// addProxy treats the host's link to the ingress namespace like a task's bridge port, if a port leads to the HTTP
+// proxy's sockets there. It returns the link's hook.
+func (t tables) addProxy(n vxlan.Network, m Mesh, link int) []hook {
+	addrs := n.Balancer.PeerAddrs // IPv4 comes first
+	toProxy := func(p Port) bool {
+		return slices.ContainsFunc(addrs, func(a netip.Prefix) bool { return a.Addr() == p.HostModeTask })
+	}
+	if link == 0 || len(t.ports) == 0 || n.MTU > m.GatewayMTU || !slices.ContainsFunc(m.Ports, toProxy) {
+		return nil
+	}
+	// The link has another MAC address, but the kernel does not check the destination of a redirected frame.
+	key := bpfFdbKey{Vni: gatewayVNI, Mac: [6]uint8{0x02, 0x42}}
+	copy(key.Mac[2:], addrs[0].Addr().AsSlice())
+	t.fdb[key] = bpfFdbEntry{HostIfindex: uint32(link), TaskIfindex: uint32(link)}
+	for _, p := range addrs[1:] {
+		t.neighbors[toAddress(p.Addr())] = key
+	}
+	return []hook{{program: fromGateway, index: link}}
+}

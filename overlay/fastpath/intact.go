@@ -33,7 +33,7 @@ func (dp *Datapath) programsIntact() bool {
 	first, tasks := rand.IntN(len(dp.hooks)), 0
 	for i := range dp.hooks {
 		h := dp.hooks[(first+i)%len(dp.hooks)]
-		if h.program == fromTask || h.program == fromGateway {
+		if h.program == fromTask || h.program == fromGateway && uint32(h.index) != dp.host.mesh.ifindex {
 			tasks++
 			if tasks > sampledTasks {
 				continue

@@ -57,7 +57,8 @@ type Port struct {
 	Listen netip.AddrPort
 	// AllowNew is set if eBPF may also set up new connections, to a backend of the port's Frontend.
 	AllowNew bool
-	// HostModeTask is the task's address on a bridge of the host. It is invalid for a port of the routing mesh.
+	// HostModeTask is the task's address on a bridge of the host, or the HTTP proxy's address in the ingress namespace.
+	// It is invalid for a port of the routing mesh.
 	HostModeTask netip.Addr
 	// Floating is set if Listen is a floating address, and the host forwards the port to its FloatingFrontend.
 	Floating bool
@@ -78,6 +79,7 @@ type meshConfig struct {
 	vni, mtu     uint32
 	gatewayMTU   uint32
 	netnsID      int32
+	ifindex      uint32
 	mac          [6]uint8
 	addrs        [2]bpfAddress // IPv4 and IPv6
 	clientLinks  [maxClientLinks]uint32
@@ -95,7 +97,7 @@ func (m meshConfig) set(spec *ebpf.CollectionSpec) error {
 	err := errors.Join(v["cfg_mesh_vni"].Set(m.vni), v["cfg_mesh_mtu"].Set(m.mtu),
 		v["cfg_mesh_netns_id"].Set(m.netnsID), v["cfg_mesh_mac"].Set(m.mac), v["cfg_mesh_addr"].Set(m.addrs),
 		v["cfg_client_ifindexes"].Set(m.clientLinks), v["cfg_hash_seed"].Set(m.hashSeed), v["cfg_hz"].Set(m.hz),
-		v["cfg_gateway_mtu"].Set(m.gatewayMTU))
+		v["cfg_gateway_mtu"].Set(m.gatewayMTU), v["cfg_mesh_ifindex"].Set(m.ifindex))
 	for i, name := range conntrackTimeouts {
 		err = errors.Join(err, v["cfg_"+name].Set(m.timeouts[i]))
 	}
@@ -159,7 +161,8 @@ func (dp *Datapath) ingressConfig(n vxlan.Network) (m meshConfig, err error) {
 	if err != nil {
 		return m, fmt.Errorf("find the ID of network namespace %s: %w", n.Namespace, err)
 	}
-	m = meshConfig{vni: key.Vni, mtu: uint32(n.MTU), netnsID: int32(id), mac: key.Mac}
+	m = meshConfig{vni: key.Vni, mtu: uint32(n.MTU), netnsID: int32(id), mac: key.Mac,
+		ifindex: uint32(dp.ifindexes[""][vxlan.BalancerPort(n.ID)])}
 	for _, p := range n.Balancer.PeerAddrs {
 		m.addrs[publishedKind(p.Addr())] = toAddress(p.Addr())
 	}

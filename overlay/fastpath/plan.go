@@ -77,6 +77,7 @@ func plan(d Desired, ifindexes linkIndexes, routes map[netip.Addr]vxlan.Underlay
 			t.addMesh(n, uint32(hostTransit), d.Mesh)
 			t.addDirect(toVNI(n.VNI), d.Mesh.Direct)
 			hooks = append(hooks, hook{fromBridge, n.Namespace, bridge, &n}, hook{toBridge, n.Namespace, bridge, &n})
+			hooks = append(hooks, t.addProxy(n, d.Mesh, ifindexes[""][vxlan.BalancerPort(n.ID)])...)
 		}
 	}
 	if d.onlyHostMode() {

@@ -81,7 +81,7 @@ type bpfDecision struct {
 		Proto    uint8
 		HostMode bool
 		Vrid     uint8
-		_        [1]byte
+		Local    bool
 	}
 	Path struct {
 		_   structs.HostLayout
@@ -313,6 +313,7 @@ type bpfVariableSpecs struct {
 	CfgIsIngress             *ebpf.VariableSpec `ebpf:"cfg_is_ingress"`
 	CfgLayer3Ifindexes       *ebpf.VariableSpec `ebpf:"cfg_layer3_ifindexes"`
 	CfgMeshAddr              *ebpf.VariableSpec `ebpf:"cfg_mesh_addr"`
+	CfgMeshIfindex           *ebpf.VariableSpec `ebpf:"cfg_mesh_ifindex"`
 	CfgMeshMac               *ebpf.VariableSpec `ebpf:"cfg_mesh_mac"`
 	CfgMeshMtu               *ebpf.VariableSpec `ebpf:"cfg_mesh_mtu"`
 	CfgMeshNetnsId           *ebpf.VariableSpec `ebpf:"cfg_mesh_netns_id"`
@@ -420,6 +421,7 @@ type bpfVariables struct {
 	CfgIsIngress             *ebpf.Variable `ebpf:"cfg_is_ingress"`
 	CfgLayer3Ifindexes       *ebpf.Variable `ebpf:"cfg_layer3_ifindexes"`
 	CfgMeshAddr              *ebpf.Variable `ebpf:"cfg_mesh_addr"`
+	CfgMeshIfindex           *ebpf.Variable `ebpf:"cfg_mesh_ifindex"`
 	CfgMeshMac               *ebpf.Variable `ebpf:"cfg_mesh_mac"`
 	CfgMeshMtu               *ebpf.Variable `ebpf:"cfg_mesh_mtu"`
 	CfgMeshNetnsId           *ebpf.Variable `ebpf:"cfg_mesh_netns_id"`

@@ -124,6 +124,7 @@ struct connection {
 	__u8 proto;
 	bool host_mode;
 	__u8 vrid; // selects the frontend of a floating address, if the port has PORT_FLAG_FLOATING
+	bool local; // the client is a socket of the ingress namespace, so there is no NAT
 };
 
 // get_lb_flow returns the original tuple of the backend entry. In the routing mesh, this is the client's flow after the
@@ -436,6 +437,18 @@ static __always_inline enum ct_verdict ct_update_syn(struct nf_conn *ct, enum ct
 	return CT_FAST_PATH;
 }
 
+// Many clients of the HTTP proxy disappear without a FIN, and their entries would fill the table. The proxy sends TCP
+// keepalives, so an open connection is never silent for this many seconds.
+#define PROXY_TIMEOUT 600
+
+static __always_inline __u32 established_timeout(const struct connection *c, bool ipv6)
+{
+	const __u32 *server = c->post_nat.dest.ip;
+	bool proxy = c->host_mode && server[0] == cfg_mesh_addr[ipv6].ip[0] && server[1] == cfg_mesh_addr[ipv6].ip[1] &&
+		     server[3] == cfg_mesh_addr[ipv6].ip[3];
+	return proxy ? PROXY_TIMEOUT : cfg_tcp_timeout_established;
+}
+
 // ct_update_tcp records FIN and RST, and refreshes the timeouts. Once a connection is two seconds old, it passes the
 // client's next pure ACK to the slow path. That sets the TCP state, so netfilter can take over at any later time.
 static __always_inline enum ct_verdict ct_update_tcp(struct __sk_buff *skb, struct nf_conn *ct,
@@ -458,7 +471,7 @@ static __always_inline enum ct_verdict ct_update_tcp(struct __sk_buff *skb, stru
 	if (close_bits & ~mark)
 		closed |= closed_by_both(__sync_fetch_and_or(&ct->mark, close_bits) | close_bits);
 	// Packets also refresh a closed connection, because both sides may have ignored a forged RST.
-	__u32 timeout = closed ? cfg_tcp_timeout_time_wait : cfg_tcp_timeout_established;
+	__u32 timeout = closed ? cfg_tcp_timeout_time_wait : established_timeout(c, ipv6);
 	if (!(status & IPS_ASSURED)) {
 		if (dir == DIR_REPLY || closed || !(tcp_flags & ACK))
 			return CT_FAST_PATH; // the entry stays unassured, so a flood evicts no established connection

@@ -60,12 +60,13 @@ static __always_inline bool is_layer3_link(__u32 ifindex)
 					   ifindex == cfg_layer3_ifindexes[2] || ifindex == cfg_layer3_ifindexes[3]);
 }
 
-// Constants for published ports. They are set only in the programs of the host's namespace.
+// Constants for published ports. They are set only in the programs of the host's namespace, and in to_bridge.
 volatile const __u32 cfg_mesh_vni;              // of the ingress network. If 0, all published ports use the slow path
 volatile const __u32 cfg_mesh_mtu;              // of the ingress network
 volatile const __s32 cfg_mesh_netns_id;         // of the ingress namespace, which contains the kernel's load balancer
 volatile const __u16 cfg_mesh_mac[3];           // of that load balancer
 volatile const struct address cfg_mesh_addr[2]; // of that load balancer, IPv4 and IPv6: the host's DNAT target
+volatile const __u32 cfg_mesh_ifindex;          // the host's end of the veth to that load balancer
 volatile const __u32 cfg_client_ifindexes[MAX_CLIENT_LINKS]; // the NICs on which clients arrive
 volatile const __u32 cfg_hash_seed;                          // of that load balancer's source hash
 volatile const __u32 cfg_gateway_mtu;                        // of the gateway bridge, for ports in host mode
@@ -97,6 +98,7 @@ struct fdb_key {
 //	a local task              0     host's end of the transit veth  the task's bridge port
 //	the local load balancer   0     host's end of the transit veth  0
 //	on the gateway bridge     0     the task's bridge port          the task's bridge port
+//	the HTTP proxy            0     cfg_mesh_ifindex                cfg_mesh_ifindex
 struct fdb_entry {
 	__u32 vtep;
 	__u32 host_ifindex;
@@ -190,7 +192,7 @@ enum port_flag {
 	PORT_FLAG_ALLOW_NEW = 2,           // no firewall rule could match new connections, so eBPF may set them up
 	PORT_FLAG_ALLOW_NEW_BY_ADDR = 4,   // the same, but only for host addresses that have their own entry
 	PORT_FLAG_CHECK_CLIENT_PREFIX = 8, // kernel_clients is not empty
-	PORT_FLAG_HOST_MODE = 16,          // the host DNATs to a task on the gateway bridge, not to the load balancer
+	PORT_FLAG_HOST_MODE = 16,          // the host DNATs to a task on the gateway bridge, or to the HTTP proxy
 	PORT_FLAG_DIRECT_RETURN = 32,      // the task's node may reply directly to the client
 	PORT_FLAG_FLOATING = 64,           // the load balancer has a separate frontend for each floating address
 };

@@ -46,6 +46,13 @@ static __always_inline bool is_mesh_mac(const __u8 *mac)
 	return cfg_mesh_vni && same_mac(mac, own);
 }
 
+static __always_inline struct fdb_entry *find_balancer(void)
+{
+	struct fdb_key key = {.vni = cfg_mesh_vni};
+	copy_mesh_mac(key.mac);
+	return bpf_map_lookup_elem(&ways, &key);
+}
+
 static __always_inline bool is_client_link(__u32 ifindex)
 {
 	return cfg_mesh_vni && (ifindex == cfg_client_ifindexes[0] || ifindex == cfg_client_ifindexes[1] ||
@@ -204,7 +211,8 @@ static __always_inline int dnat_request(struct __sk_buff *skb, struct backend_pa
 	struct decision *d = find_decision(&p, DIR_ORIGINAL);
 	if (d) {
 		*path = d->path;
-		return fits_mtu(skb, ETH_HLEN, backend_mtu(&d->c), ipv6) ? apply_dnat(skb, &p, &d->c, ipv6) : TC_ACT_UNSPEC;
+		bool fits = fits_mtu(skb, ETH_HLEN, backend_mtu(&d->c), ipv6);
+		return fits ? apply_dnat(skb, &p, &d->c, ipv6) : TC_ACT_UNSPEC;
 	}
 	__u8 *flags = lookup_port(p.proto, &p.flow, ipv6);
 	if (!flags)
@@ -222,8 +230,16 @@ static __always_inline bool can_reply(struct __sk_buff *skb, __u32 l3_off, const
 	return hop && is_client_link(hop->ifindex) && fits_mtu(skb, l3_off, hop->mtu, ipv6);
 }
 
+// is_local_connection reports whether a socket of the ingress namespace has opened a TCP connection, as the HTTP proxy
+// does. A masqueraded client has the same address, which is also the end of the load balancer's MAC address.
+static __always_inline bool is_local_connection(struct nf_conn *ct, const struct packet *reply, bool ipv6)
+{
+	return !ipv6 && reply->proto == IPPROTO_TCP && !(ct->status & IPS_NAT_MASK) &&
+	       reply->flow.dest.ip[3] == (cfg_mesh_mac[1] | (__u32)cfg_mesh_mac[2] << 16);
+}
+
 // find_client fills in the connection of a task's packet, and returns the next hop to its client. It returns NULL if
-// the packet needs the slow path.
+// the packet needs the slow path, or if c->local is set.
 static __always_inline struct next_hop *find_client(struct __sk_buff *skb, __u32 l3_off, const struct packet *p,
 						    struct connection *c, bool ipv6)
 {
@@ -236,8 +252,14 @@ static __always_inline struct next_hop *find_client(struct __sk_buff *skb, __u32
 		return NULL;
 	struct next_hop *hop = NULL;
 	enum ct_verdict verdict = CT_SLOW_PATH;
-	if (dir_matches && ct_read_connection(skb, ct, c, ipv6)) {
-		if (lookup_port(p->proto, &c->pre_nat, ipv6)) {
+	if (dir_matches && !c->host_mode && is_local_connection(ct, p, ipv6)) {
+		c->local = true;
+		if (d)
+			store_decision(d, c);
+	} else if (dir_matches && ct_read_connection(skb, ct, c, ipv6)) {
+		// The replies of the kernel's load balancer use the same link as those of the HTTP proxy.
+		__u8 *flags = lookup_port(p->proto, &c->pre_nat, ipv6);
+		if (flags && (!c->host_mode || *flags & PORT_FLAG_HOST_MODE)) {
 			hop = route_to_client(skb, c, ipv6);
 			bool can_forward = can_reply(skb, l3_off, hop, ipv6);
 			verdict = ct_update(skb, ct, c, DIR_REPLY, p->tcp_flags, can_forward, ipv6);
@@ -254,6 +276,8 @@ static __always_inline struct next_hop *find_client(struct __sk_buff *skb, __u32
 // forward_reply returns this instead of TC_ACT_REDIRECT if the client of the routing mesh may be behind WireGuard. Its
 // caller verifies the checksum, because the stack has no room for both functions.
 #define REDIRECT_IF_INTACT (TC_ACT_VALUE_MAX + 1)
+// forward_reply returns this for an unchanged packet that is for a socket of the ingress namespace.
+#define DELIVER_TO_SOCKET (TC_ACT_VALUE_MAX + 2)
 
 static __always_inline int send_reply(struct __sk_buff *skb, __u32 l3_off, const struct packet *p,
 				      const struct connection *c, struct next_hop *hop, bool ipv6)
@@ -279,15 +303,21 @@ static __always_inline int forward_reply(struct __sk_buff *skb, __u32 l3_off, bo
 	p.hops -= host_mode;
 	struct decision *d = find_decision(&p, DIR_REPLY);
 	if (d && d->c.host_mode == host_mode) {
+		if (!host_mode && d->c.local)
+			return DELIVER_TO_SOCKET;
 		bool valid;
 		const struct flow *f = &d->c.pre_nat;
 		struct next_hop *hop = hop_entry(&f->dest, &f->source, p.proto, backend_mtu(&d->c), &valid);
 		if (valid && can_reply(skb, l3_off, hop, ipv6))
 			return send_reply(skb, l3_off, &p, &d->c, hop, ipv6);
 	}
+	if ((!host_mode || skb->ifindex == cfg_mesh_ifindex) && !find_balancer())
+		return TC_ACT_UNSPEC; // an empty FDB must stop a program that shoald cannot detach
 	struct connection c = {.proto = p.proto, .host_mode = host_mode};
 	keep_in_memory(&c);
 	struct next_hop *hop = find_client(skb, l3_off, &p, &c, ipv6);
+	if (!host_mode && c.local)
+		return DELIVER_TO_SOCKET;
 	return hop ? send_reply(skb, l3_off, &p, &c, hop, ipv6) : TC_ACT_UNSPEC;
 }
 
@@ -297,22 +327,27 @@ static __noinline int dnat6(struct __sk_buff *skb, struct backend_path *to) { re
 static __noinline int mesh_reply4(struct __sk_buff *skb, __u32 off) { return forward_reply(skb, off, false, false); }
 static __noinline int mesh_reply6(struct __sk_buff *skb, __u32 off) { return forward_reply(skb, off, false, true); }
 
-// send_to_remote_backend encapsulates a translated packet and sends it to the backend's node.
-static __noinline int send_to_remote_backend(struct __sk_buff *skb, const struct backend_path *path)
+// send_through_overlay encapsulates a frame of the ingress network and sends it to the backend's node. It returns
+// TC_ACT_UNSPEC if only the VXLAN device can send the frame.
+static __always_inline int send_through_overlay(struct __sk_buff *skb, const struct backend_path *path)
 {
 	const struct fdb_entry *to = &path->to;
-	watch_node(skb, to->vtep);
-	if (fits_mtu(skb, ETH_HLEN, to->mtu, skb->protocol == ether_type(true)) &&
-	    vxlan_encap(skb, &path->eth, to->vtep, cfg_mesh_vni)) {
-		int action = send_to_node(skb, to->vtep, to->host_ifindex, to->layer3, cfg_underlay6);
-		if (action != TC_ACT_UNSPEC)
-			return action;
-	}
+	if (!fits_mtu(skb, ETH_HLEN, to->mtu, skb->protocol == ether_type(true)) ||
+	    !vxlan_encap(skb, &path->eth, to->vtep, cfg_mesh_vni))
+		return TC_ACT_UNSPEC;
+	return send_to_node(skb, to->vtep, to->host_ifindex, to->layer3, cfg_underlay6);
+}
+
+// send_to_remote_backend sends a translated packet to the backend's node.
+static __noinline int send_to_remote_backend(struct __sk_buff *skb, const struct backend_path *path)
+{
+	watch_node(skb, path->to.vtep);
+	int action = send_through_overlay(skb, path);
+	if (action != TC_ACT_UNSPEC)
+		return action;
 	// Fall back to the VXLAN device. The host's stack is not an option, because its conntrack may reject the
 	// packet.
-	__u8 own[ETH_ALEN] __attribute__((aligned(2)));
-	copy_mesh_mac(own);
-	struct fdb_entry *balancer = fdb_lookup(cfg_mesh_vni, own);
+	struct fdb_entry *balancer = find_balancer();
 	if (!balancer || !set_ethernet_header(skb, &path->eth))
 		return TC_ACT_SHOT;
 	return cross_transit(skb, balancer->host_ifindex, HINT_NONE, 0);

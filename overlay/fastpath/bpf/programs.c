@@ -15,7 +15,8 @@
 //	to_task       network    the transit veth
 //	to_wire       host       the transit veth
 //	from_wire     host       a NIC, or a layer 3 interface such as a WireGuard device
-//	from_gateway  host       the gateway bridge port of a task that publishes a port in host mode
+//	from_gateway  host       the gateway bridge port of a task that publishes a port in host mode, and the
+//	                         veth to the ingress namespace while the HTTP proxy runs
 //
 //	Traffic                                     Path
 //	task to local task                          task → [from_task] → task
@@ -24,6 +25,10 @@
 //	client to remote task, and the reply        NIC → [from_wire] → NIC
 //	client to a port in host mode               NIC → [from_wire] → task
 //	the reply from a port in host mode          task → [from_gateway] → NIC
+//	client to the HTTP proxy, and the reply     as in host mode
+//	HTTP proxy to local task                    proxy → [to_bridge] → task
+//	HTTP proxy to remote task                   proxy → [to_bridge] → transit → [to_wire] → NIC
+//	a task's reply to the HTTP proxy            [from_wire], [to_wire] → transit → [to_task] → proxy
 //	a reply that began on the slow path         bridge → [from_bridge] → transit → [to_wire] → NIC
 //	a frame that eBPF cannot encapsulate        [from_wire], [to_wire] → transit → [to_task] → bridge → VXLAN
 //
@@ -136,10 +141,10 @@ SEC("tc") int from_task(struct __sk_buff *skb)
 static __noinline int host_mode_reply4(struct __sk_buff *skb) { return forward_reply(skb, ETH_HLEN, true, false); }
 static __noinline int host_mode_reply6(struct __sk_buff *skb) { return forward_reply(skb, ETH_HLEN, true, true); }
 
-// from_gateway forwards a task's replies to the clients of its ports in host mode.
+// from_gateway forwards a task's replies to the clients of its ports in host mode, and the HTTP proxy's replies.
 SEC("tc") int from_gateway(struct __sk_buff *skb)
 {
-	if (!cfg_mesh_vni || !verify_source(skb))
+	if (!cfg_mesh_vni || (skb->ifindex != cfg_mesh_ifindex && !verify_source(skb)))
 		return TC_ACT_UNSPEC;
 	return skb->protocol == ether_type(true) ? host_mode_reply6(skb) : host_mode_reply4(skb);
 }
@@ -167,16 +172,40 @@ SEC("tc") int from_bridge(struct __sk_buff *skb)
 	return cross_transit(skb, cfg_transit_ifindex, HINT_NONE, 0);
 }
 
-// to_bridge watches the SYNs of the connections that the kernel's load balancer sets up. It changes no packet.
+// to_bridge sends the TCP segments of the ingress namespace's own sockets past the bridge. It also watches the SYNs of
+// the connections that the kernel's load balancer sets up.
 SEC("tc") int to_bridge(struct __sk_buff *skb)
 {
 	struct ethernet *eth = (void *)(long)skb->data;
-	if ((void *)(eth + 1) > (void *)(long)skb->data_end || !opens_connection(skb))
+	struct iphdr *ip = (void *)(eth + 1);
+	if ((void *)(ip + 1) > (void *)(long)skb->data_end)
+		return TC_ACT_UNSPEC;
+	// Forwarded frames have an ingress interface, and so do the frames that to_wire has returned. Without the
+	// lease, to_wire may belong to an older release, which would drop the frame.
+	bool bypass = !skb->ingress_ifindex && eth->h_proto == ether_type(false) && ip->protocol == IPPROTO_TCP &&
+		      is_mesh_mac(eth->h_source) && has_lease();
+	if (!bypass && !opens_connection(skb))
 		return TC_ACT_UNSPEC;
 	struct fdb_entry *to = fdb_lookup(cfg_vni, eth->h_dest);
-	if (to && to->vtep)
-		note_syn_to(to->vtep);
-	return TC_ACT_UNSPEC;
+	if (!to)
+		return TC_ACT_UNSPEC;
+	if (to->vtep)
+		watch_node(skb, to->vtep);
+	__u32 ifindex = to->vtep ? cfg_transit_ifindex : to->task_ifindex;
+	return bypass && ifindex ? bpf_redirect(ifindex, 0) : TC_ACT_UNSPEC; // bpf_redirect_peer requires ingress
+}
+
+// send_from_socket encapsulates and sends a frame from to_bridge. to_bridge cannot encapsulate it, because the result
+// could exceed the MTU of the transit veth.
+static __noinline int send_from_socket(struct __sk_buff *skb)
+{
+	struct ethernet *eth = pull_headers(skb, sizeof(*eth));
+	struct fdb_entry *to = eth ? fdb_lookup(cfg_mesh_vni, eth->h_dest) : NULL;
+	if (!to || !to->vtep)
+		return TC_ACT_SHOT;
+	struct backend_path path = {*eth, *to};
+	int action = send_through_overlay(skb, &path);
+	return action == TC_ACT_UNSPEC ? cross_transit(skb, skb->ifindex, HINT_NONE, 0) : action; // back to the bridge
 }
 
 // send_encapsulated4 and send_encapsulated6 send a frame that from_task has encapsulated. They drop the packets that
@@ -209,7 +238,7 @@ static __noinline int send_encapsulated6(struct __sk_buff *skb)
 	return action == TC_ACT_UNSPEC ? bpf_redirect(skb->ifindex, 0) : action; // back, for the VXLAN device
 }
 
-// to_wire sends encapsulated frames to other nodes, and replies to the clients of the routing mesh.
+// to_wire sends frames to other nodes, and replies to the clients of the routing mesh.
 SEC("tc") int to_wire(struct __sk_buff *skb)
 {
 	struct ethernet *eth = (void *)(long)skb->data;
@@ -217,8 +246,12 @@ SEC("tc") int to_wire(struct __sk_buff *skb)
 		return TC_ACT_SHOT;
 	if (is_mesh_mac(eth->h_dest)) {
 		int action = forward_mesh_reply(skb, ETH_HLEN, eth->h_proto);
+		if (action == DELIVER_TO_SOCKET)
+			return cross_transit(skb, skb->ifindex, HINT_SOCKET, 0);
 		return action == TC_ACT_UNSPEC ? bpf_redirect(skb->ifindex, 0) : action; // back, for the load balancer
 	}
+	if (is_mesh_mac(eth->h_source))
+		return send_from_socket(skb);
 	if (cfg_underlay6)
 		return send_encapsulated6(skb);
 	return cfg_mesh_vni && allows_direct_return(eth->h_dest) ? forward_direct_reply(skb) : send_encapsulated4(skb);
@@ -270,7 +303,7 @@ static __always_inline __u32 source_vtep6(const struct outer6 *h)
 
 // deliver_frame decapsulates a VXLAN datagram and redirects the inner frame to its network's namespace. It is not
 // inlined, because Linux 6.1 leaves only 64 bytes of stack for from_wire.
-static __noinline int deliver_frame(struct __sk_buff *skb)
+static __noinline int deliver_frame(struct __sk_buff *skb, enum hint hint)
 {
 	struct tunnel *t = (void *)(long)skb->data + ETH_HLEN + ip_hlen(cfg_underlay6);
 	if ((void *)(t + 1) > (void *)(long)skb->data_end)
@@ -279,7 +312,8 @@ static __noinline int deliver_frame(struct __sk_buff *skb)
 	struct fdb_entry *to = fdb_lookup(t->vni, inner.h_dest);
 	if (!to || to->vtep)
 		return TC_ACT_UNSPEC;
-	enum hint hint = to->task_ifindex ? HINT_TASK : HINT_NONE;
+	if (to->task_ifindex)
+		hint = HINT_TASK;
 	bool ipv6 = inner.h_proto == ether_type(true);
 	bool may_be_segmented = hint == HINT_NONE || may_be_udp(skb, ETH_HLEN + vxlan_overhead(cfg_underlay6), ipv6);
 	if (may_be_segmented && !skb->gso_size && is_on_detour(skb))
@@ -315,12 +349,15 @@ static __always_inline int from_node(struct __sk_buff *skb, bool outer_ipv6)
 	__be16 type = t->inner.h_proto;
 	if (type == ether_type(true) ? !outer_ipv6 && !cfg_can_decap_ipv6 : type != ether_type(false))
 		return TC_ACT_UNSPEC;
+	int action = TC_ACT_UNSPEC;
 	if (t->vni == cfg_mesh_vni && is_mesh_mac(t->inner.h_dest)) {
-		int action = !skb->gso_size && is_on_detour(skb) ? TC_ACT_UNSPEC : forward_mesh_reply(skb, l3_off, type);
-		if (action != TC_ACT_UNSPEC)
-			return action;
+		if (!skb->gso_size && is_on_detour(skb))
+			return TC_ACT_UNSPEC;
+		action = forward_mesh_reply(skb, l3_off, type);
 	}
-	return deliver_frame(skb);
+	if (action != TC_ACT_UNSPEC && action != DELIVER_TO_SOCKET)
+		return action;
+	return deliver_frame(skb, action == DELIVER_TO_SOCKET ? HINT_SOCKET : HINT_NONE);
 }
 
 // may_forward reports whether a packet without an Ethernet header is for the VXLAN port or for a published port.
@@ -354,13 +391,17 @@ SEC("tc") int from_wire(struct __sk_buff *skb)
 	return TC_ACT_UNSPEC;
 }
 
-// to_task delivers frames from the host's namespace to a task or to the load balancer. Frames for other nodes that the
-// host's programs could not send go through the bridge to the VXLAN device.
+// to_task delivers frames from the host's namespace to a task, a socket or the load balancer. Frames for other nodes
+// that the host's programs could not send go through the bridge to the VXLAN device.
 SEC("tc") int to_task(struct __sk_buff *skb)
 {
 	enum hint hint = take_hint(skb);
 	if (hint == HINT_TASK)
 		return bpf_redirect_peer(hinted_ifindex(skb), 0);
+	if (hint == HINT_SOCKET) { // the namespace's IP stack receives the packet on the transit veth
+		bpf_skb_change_type(skb, PACKET_HOST);
+		return TC_ACT_OK;
+	}
 	struct ethernet *eth = (void *)(long)skb->data;
 	if ((void *)(eth + 1) > (void *)(long)skb->data_end)
 		return TC_ACT_SHOT;
