@@ -42,6 +42,7 @@ var settling = []invariant{
 	{"every service runs its tasks", (*cluster).servicesConverge, true},
 	{"the database is available", (*cluster).databaseResponds, true},
 	{"all routes lead to the current version", (*cluster).routesAgree, true},
+	{"a published UDP port responds on every host", (*cluster).datagramsReturn, true},
 	{"the project keeps its data, files and image", (*cluster).projectIsIntact, true},
 	{"standalone containers keep running", (*cluster).containersRespond, true},
 	{"a request wakes a service without tasks", (*cluster).idleServiceWakes, true},

@@ -62,6 +62,7 @@ services:
   agent:
     image: soak/app:v1
     command: [web]
+    ports: ["8053:80/udp"]
     deploy:
       mode: global
       restart_policy: {delay: 1s}

@@ -54,12 +54,29 @@ func serve(ctx context.Context, handler http.Handler) error {
 	return nil
 }
 
-// web describes its task, and passes the requests for /db to the database.
+// echo returns datagrams to their senders until the socket fails.
+func echo(conn net.PacketConn) {
+	buffer := make([]byte, 1<<16)
+	for {
+		n, from, err := conn.ReadFrom(buffer)
+		if err != nil {
+			return
+		}
+		_, _ = conn.WriteTo(buffer[:n], from) // the client reports a missing response
+	}
+}
+
+// web describes its task, echoes UDP datagrams, and passes the requests for /db to the database.
 func web(ctx context.Context) error {
 	version, err := os.ReadFile("/version")
 	if err != nil {
 		return err
 	}
+	datagrams, err := net.ListenPacket("udp", ":80")
+	if err != nil {
+		return err
+	}
+	go echo(datagrams)
 	secret, _ := os.ReadFile("/run/secrets/key") // only one service has it
 	mux := http.NewServeMux()
 	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
