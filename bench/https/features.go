@@ -105,7 +105,7 @@ func (b *bench) compareFeatures(ctx context.Context) error {
 	for i, config := range featureConfigs {
 		configured[i].config = strings.ReplaceAll(config, "HASH", string(hash))
 	}
-	proxies, err := b.startAll(ctx, configured)
+	proxies, err := b.startAll(ctx, configured, "h1")
 	if err != nil {
 		return err
 	}
@@ -147,14 +147,14 @@ func (b *bench) measureFeatures(ctx context.Context, p proxy) (values []float64,
 		for _, options := range [][]string{
 			{"--h1", "-c", strconv.Itoa(concurrency)}, {"-c", "8", "-m", strconv.Itoa(concurrency / 8)},
 		} {
-			perCPU, _, err := b.perCPUSecond(p, func() (int, error) {
-				latencies, err := b.h2load(ctx, p, f.url, append(options, "-H", f.header+": "+f.value)...)
-				return len(latencies), err
+			r, err := b.rates(p, func() (float64, error) {
+				latencies, _, err := b.h2load(ctx, p, f.url, append(options, "-H", f.header+": "+f.value)...)
+				return float64(len(latencies)), err
 			})
 			if err != nil {
 				return nil, err
 			}
-			values = append(values, perCPU)
+			values = append(values, r.proxy)
 		}
 		if f.compresses() {
 			values = append(values, float64(size))

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -24,38 +25,44 @@ const (
 	// pacedClients send pacedRate requests per second each, which every proxy can handle.
 	pacedClients, pacedRate = 10, 100
 	pageURL                 = "https://" + appName + "/page"
+	downloadURL             = "https://" + appName + "/download"
 )
 
-// h2load sends requests for one time slice, and returns their sorted latencies in milliseconds.
-func (b *bench) h2load(ctx context.Context, p proxy, url string, options ...string) ([]float64, error) {
+// bodyBytes matches the size of all response bodies in the output of h2load. It includes unfinished responses.
+var bodyBytes = regexp.MustCompile(`\((\d+)\) data`)
+
+// h2load sends requests for one time slice, and returns their sorted latencies in milliseconds and the bytes received.
+func (b *bench) h2load(ctx context.Context, p proxy, url string, options ...string) ([]float64, float64, error) {
 	log := filepath.Join(b.files, "requests.log")
 	if err := os.RemoveAll(log); err != nil { // h2load appends
-		return nil, err
+		return nil, 0, err
 	}
 	args := append(options, "--duration", strconv.Itoa(int(b.slice.Milliseconds()))+"ms",
 		"--tls13-ciphers", "TLS_AES_128_GCM_SHA256", "--log-file", log, "--connect-to", p.Proxy.String(), url)
 	out, err := exec.CommandContext(ctx, "h2load", args...).CombinedOutput()
-	if err != nil || !strings.Contains(string(out), " 0 failed, 0 errored") {
-		return nil, fmt.Errorf("h2load failed against %s (%v):\n%s", p.name, err, out) //nolint:errorlint // may be nil
+	size := bodyBytes.FindSubmatch(out)
+	if err != nil || size == nil || !strings.Contains(string(out), " 0 failed, 0 errored") {
+		return nil, 0, fmt.Errorf("h2load failed for %s (%v):\n%s", p.name, err, out) //nolint:errorlint // may be nil
 	}
 	lines, err := os.ReadFile(log)
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 	var latencies []float64
 	for line := range strings.Lines(string(lines)) {
 		var start, status, microseconds int64
 		if _, err := fmt.Sscan(line, &start, &status, &microseconds); err != nil || status != 200 {
-			return nil, fmt.Errorf("h2load logged %q for %s", line, p.name)
+			return nil, 0, fmt.Errorf("h2load logged %q for %s", line, p.name)
 		}
 		latencies = append(latencies, float64(microseconds)/1000)
 	}
 	slices.Sort(latencies)
-	return latencies, nil
+	bytes, err := strconv.ParseFloat(string(size[1]), 64)
+	return latencies, bytes, err
 }
 
 // handshakes performs full TLS 1.3 handshakes for one time slice, and returns their number. All proxies support X25519.
-func (b *bench) handshakes(ctx context.Context, p proxy) (int, error) {
+func (b *bench) handshakes(ctx context.Context, p proxy) (float64, error) {
 	config := p.TLS(appName)
 	config.MinVersion, config.CurvePreferences = tls.VersionTLS13, []tls.CurveID{tls.X25519}
 	var count atomic.Int64
@@ -75,45 +82,65 @@ func (b *bench) handshakes(ctx context.Context, p proxy) (int, error) {
 		})
 	}
 	err := clients.Wait()
-	return int(count.Load()), err
+	return float64(count.Load()), err
 }
 
-// perCPUSecond returns the number of operations for each CPU second of the proxy, and for each second.
-func (b *bench) perCPUSecond(p proxy, operations func() (int, error)) (perCPU, perSecond float64, err error) {
-	before, err := p.usage()
-	if err != nil {
-		return 0, 0, err
-	}
-	count, err := operations()
-	if err != nil {
-		return 0, 0, err
-	}
-	after, err := p.usage()
-	return float64(count) / (after.cpuSeconds - before.cpuSeconds), float64(count) / b.slice.Seconds(), err
+// workload is one kind of traffic. run returns one value for each row.
+type workload struct {
+	name string
+	rows []row
+	run  func(*bench, context.Context, proxy) ([]float64, error)
 }
 
-// measure returns one value for each of speedRows.
+var loads = []workload{
+	fullLoad("http1", "HTTP/1.1 requests", pageURL, fmt.Sprintf("--h1 -c %d", concurrency)),
+	fullLoad("http2", "HTTP/2 requests", pageURL, fmt.Sprintf("-c 8 -m %d", concurrency/8)),
+	fullLoad("download1", "HTTP/1.1 download, MiB", downloadURL, "--h1 -c 4"),
+	fullLoad("download2", "HTTP/2 download, MiB", downloadURL, "-c 4"),
+	{"handshakes", []row{{"Handshakes per CPU second", "%.0f"}, {"Handshakes per second", "%.0f"}},
+		func(b *bench, ctx context.Context, p proxy) ([]float64, error) {
+			r, err := b.rates(p, func() (float64, error) { return b.handshakes(ctx, p) })
+			return []float64{r.proxy, r.perSecond}, err
+		}},
+	{"latency", []row{{"p99 latency at 1,000 requests per second (ms)", "%.2f"}},
+		func(b *bench, ctx context.Context, p proxy) ([]float64, error) {
+			latencies, _, err := b.h2load(ctx, p, pageURL,
+				"-c", strconv.Itoa(pacedClients), "--rps", strconv.Itoa(pacedRate))
+			return []float64{stats.Quantile(latencies, 0.99)}, err
+		}},
+	{"memory", []row{{"Anonymous memory after load (MiB)", "%.0f"}, {"Resident memory after load (MiB)", "%.0f"}},
+		func(_ *bench, _ context.Context, p proxy) ([]float64, error) {
+			u, err := p.usage()
+			return []float64{u.anonymousMiB, u.residentMiB}, err
+		}},
+}
+
+// fullLoad runs h2load without a rate limit. It counts MiB for downloadURL, and otherwise requests.
+func fullLoad(name, unit, url, options string) workload {
+	rows := []row{
+		{unit + " per CPU second", "%.0f"}, {unit + " per CPU second, with the task", "%.0f"},
+		{unit + " per CPU second, with the task and the client", "%.0f"}, {unit + " per second", "%.0f"},
+	}
+	return workload{name, rows, func(b *bench, ctx context.Context, p proxy) ([]float64, error) {
+		r, err := b.rates(p, func() (float64, error) {
+			latencies, bytes, err := b.h2load(ctx, p, url, strings.Fields(options)...)
+			if url == downloadURL {
+				return bytes / (1 << 20), err
+			}
+			return float64(len(latencies)), err
+		})
+		return []float64{r.proxy, r.withTask, r.withClient, r.perSecond}, err
+	}}
+}
+
+// measure returns one value for each row of the selected loads.
 func (b *bench) measure(ctx context.Context, p proxy) (values []float64, err error) {
-	requests := func(options string) func() (int, error) {
-		return func() (int, error) {
-			latencies, err := b.h2load(ctx, p, pageURL, strings.Fields(options)...)
-			return len(latencies), err
-		}
-	}
-	for _, operations := range []func() (int, error){
-		requests(fmt.Sprintf("--h1 -c %d", concurrency)), requests(fmt.Sprintf("-c 8 -m %d", concurrency/8)),
-		func() (int, error) { return b.handshakes(ctx, p) },
-	} {
-		perCPU, perSecond, err := b.perCPUSecond(p, operations)
+	for _, l := range b.loads {
+		more, err := l.run(b, ctx, p)
 		if err != nil {
 			return nil, err
 		}
-		values = append(values, perCPU, perSecond)
+		values = append(values, more...)
 	}
-	latencies, err := b.h2load(ctx, p, pageURL, "-c", strconv.Itoa(pacedClients), "--rps", strconv.Itoa(pacedRate))
-	if err != nil {
-		return nil, err
-	}
-	u, err := p.usage()
-	return append(values, stats.Quantile(latencies, 0.99), u.anonymousMiB, u.residentMiB), err
+	return values, nil
 }

@@ -59,7 +59,7 @@ https://app.example.com {
 daemon off; user root; worker_processes auto; pid /nginx.pid; error_log stderr;
 events { worker_connections 4096; }
 http {
-	access_log off; keepalive_requests 10000000;
+	access_log off; keepalive_requests 10000000; proxy_buffers 8 32k; proxy_max_temp_file_size 0;
 	client_body_temp_path /t1; proxy_temp_path /t2; fastcgi_temp_path /t3; uwsgi_temp_path /t4; scgi_temp_path /t5;
 	upstream app { server UPSTREAM; keepalive 256; keepalive_requests 10000000; }
 	server {
@@ -137,5 +137,5 @@ func (b *bench) start(ctx context.Context, p peer, upstream netip.AddrPort) (pro
 		return proxy{}, fmt.Errorf("start %s: %w", p.name, err)
 	}
 	client := web.Client{Proxy: netip.AddrPortFrom(h1.Address, p.port), Roots: b.roots}
-	return proxy{p.name, client, lab.Pid(tasks[0])}, nil
+	return proxy{name: p.name, Client: client, pid: lab.Pid(tasks[0])}, nil
 }

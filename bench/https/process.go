@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"syscall"
+	"time"
 
 	"github.com/prometheus/procfs"
 
+	"shoal/bench/harness"
 	"shoal/test/framework/lab"
 	"shoal/test/framework/web"
 )
@@ -15,7 +18,8 @@ import (
 type proxy struct {
 	name string
 	web.Client
-	pid int
+	// taskPid is the application behind the proxy. Only startAll sets it.
+	pid, taskPid int
 }
 
 // shoalProxy waits for the built-in proxy of h1.
@@ -27,7 +31,7 @@ func (b *bench) shoalProxy(ctx context.Context) (proxy, error) {
 	if err != nil || len(pids) == 0 {
 		return proxy{}, errors.Join(errors.New("the proxy of h1 has exited"), err)
 	}
-	return proxy{"Shoal", web.Clients(b.lab, b.roots)[0], pids[0]}, nil
+	return proxy{name: "Shoal", Client: web.Clients(b.lab, b.roots)[0], pid: pids[0]}, nil
 }
 
 // await waits until the proxy serves a URL.
@@ -40,7 +44,7 @@ func (p proxy) await(ctx context.Context, url string) error {
 
 // usage contains the resources of a proxy's process and its workers.
 type usage struct {
-	cpuSeconds float64
+	pids []int
 	// anonymousMiB is the part of residentMiB that is not mapped from a file, such as the program itself.
 	anonymousMiB, residentMiB float64
 }
@@ -59,7 +63,7 @@ func (p proxy) usage() (u usage, err error) {
 		if err != nil {
 			return u, err
 		}
-		u.cpuSeconds += stat.CPUTime()
+		u.pids = append(u.pids, stat.PID)
 		u.anonymousMiB += float64(status.RssAnon) / (1 << 20)
 		u.residentMiB += float64(status.VmRSS) / (1 << 20)
 	}
@@ -67,4 +71,35 @@ func (p proxy) usage() (u usage, err error) {
 		return u, fmt.Errorf("%s has exited", p.name)
 	}
 	return u, nil
+}
+
+// rates is the amount of work for each CPU second of more and more processes, and for each second.
+//
+// On one machine, the kernel carries a packet through all hosts in its sender's context. The proxy's time therefore
+// includes the delivery to the task and to the client. The task's time includes the path back to the proxy, and the
+// client's time includes the path through the published port.
+type rates struct{ proxy, withTask, withClient, perSecond float64 }
+
+// rates calls work, which returns the amount that it has done in one time slice.
+func (b *bench) rates(p proxy, work func() (float64, error)) (rates, error) {
+	u, err := p.usage()
+	if err != nil {
+		return rates{}, err
+	}
+	cpuTimes := func() ([3]time.Duration, error) {
+		var exited syscall.Rusage
+		own, ownErr := harness.CPUTime(u.pids)
+		task, taskErr := harness.CPUTime([]int{p.taskPid})
+		err := errors.Join(ownErr, taskErr, syscall.Getrusage(syscall.RUSAGE_CHILDREN, &exited))
+		client := time.Duration(exited.Utime.Nano() + exited.Stime.Nano())
+		return [3]time.Duration{own, own + task, own + task + client}, err
+	}
+	before, beforeErr := cpuTimes()
+	amount, err := work()
+	if err == nil && amount == 0 {
+		err = fmt.Errorf("%s completed no work in %s: increase -slice", p.name, b.slice)
+	}
+	after, afterErr := cpuTimes()
+	per := func(i int) float64 { return amount / (after[i] - before[i]).Seconds() }
+	return rates{per(0), per(1), per(2), amount / b.slice.Seconds()}, errors.Join(beforeErr, err, afterErr)
 }

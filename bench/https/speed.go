@@ -4,9 +4,11 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"path/filepath"
 	"slices"
 	"strings"
 
+	"shoal/bench/harness"
 	"shoal/bench/stats"
 	"shoal/test/framework/lab"
 	"shoal/test/framework/web"
@@ -15,18 +17,9 @@ import (
 // row names and formats a measured value.
 type row struct{ name, format string }
 
-// speedRows describes the values of bench.measure.
-var speedRows = []row{
-	{"HTTP/1.1 requests per CPU second", "%.0f"}, {"HTTP/1.1 requests per second", "%.0f"},
-	{"HTTP/2 requests per CPU second", "%.0f"}, {"HTTP/2 requests per second", "%.0f"},
-	{"Handshakes per CPU second", "%.0f"}, {"Handshakes per second", "%.0f"},
-	{"p99 latency at 1,000 requests per second (ms)", "%.2f"},
-	{"Anonymous memory after load (MiB)", "%.0f"}, {"Resident memory after load (MiB)", "%.0f"},
-}
-
-// startAll starts one task of the application on h1, and the proxies in front of it. Shoal is first.
-func (b *bench) startAll(ctx context.Context, peers []peer) ([]proxy, error) {
-	app := web.Service("app", 1, hostLabels(appName), lab.On("h1"), lab.Attached(peerNetwork))
+// startAll starts one task of the application on a host, and the proxies on h1. Shoal is first.
+func (b *bench) startAll(ctx context.Context, peers []peer, host string) ([]proxy, error) {
+	app := web.Service("app", 1, hostLabels(appName), lab.On(host), lab.Attached(peerNetwork))
 	if err := web.Deploy(ctx, b.lab, app); err != nil {
 		return nil, err
 	}
@@ -52,7 +45,8 @@ func (b *bench) startAll(ctx context.Context, peers []peer) ([]proxy, error) {
 		}
 		proxies = append(proxies, started)
 	}
-	for _, p := range proxies {
+	for i, p := range proxies {
+		proxies[i].taskPid = lab.Pid(tasks[0])
 		if err := p.await(ctx, pageURL); err != nil {
 			return nil, err
 		}
@@ -60,12 +54,32 @@ func (b *bench) startAll(ctx context.Context, peers []peer) ([]proxy, error) {
 	return proxies, nil
 }
 
-func (b *bench) compareSpeed(ctx context.Context) error {
-	proxies, err := b.startAll(ctx, peers)
+// compareSpeed measures the selected loads with the application on a host.
+func (b *bench) compareSpeed(ctx context.Context, host string) error {
+	proxies, err := b.startAll(ctx, b.peers, host)
 	if err != nil {
 		return err
 	}
-	return b.compare(ctx, proxies, speedRows, b.measure)
+	var rows []row
+	for _, l := range b.loads {
+		rows = append(rows, l.rows...)
+	}
+	fmt.Printf("\nThe proxies run on h1, and the task runs on %s.\n", host)
+	if b.before.Shoald == "" {
+		return b.compare(ctx, proxies, rows, b.measure)
+	}
+	return harness.WithLab(ctx, b.before, func(l *lab.Lab) error {
+		second := bench{files: filepath.Join(b.before.Dir, "files")}
+		if err := second.prepare(ctx, l); err != nil {
+			return err
+		}
+		before, err := second.startAll(ctx, nil, host)
+		if err != nil {
+			return err
+		}
+		before[0].name = "Before"
+		return b.compare(ctx, slices.Insert(proxies, 1, before[0]), rows, b.measure)
+	})
 }
 
 // compare measures all proxies in each round, in a rotating order. A ratio compares values of the same round.
@@ -86,7 +100,7 @@ func (b *bench) compare(ctx context.Context, proxies []proxy, rows []row,
 	for _, p := range proxies {
 		names = append(names, p.name)
 	}
-	fmt.Printf("Medians of %d rounds, and Shoal's value divided by the peer's with its range:\n\n| | %s |\n|%s\n",
+	fmt.Printf("Medians of %d rounds, and Shoal's value divided by the peer's (95%% interval):\n\n| | %s |\n|%s\n",
 		b.rounds, strings.Join(names, " | "), strings.Repeat("---|", len(names)+1))
 	for row, format := range rows {
 		fmt.Print("| ", format.name)
@@ -99,7 +113,8 @@ func (b *bench) compare(ctx context.Context, proxies []proxy, rows []row,
 			slices.Sort(values)
 			fmt.Printf(" | "+format.format, stats.Quantile(values, 0.5))
 			if i > 0 {
-				fmt.Print(": ", stats.Summary("%.2f", "", ratios))
+				middle, low, high := stats.Interval(ratios)
+				fmt.Printf(": %.3f (%.3f–%.3f)", middle, low, high)
 			}
 		}
 		fmt.Println(" |")

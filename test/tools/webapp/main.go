@@ -74,6 +74,11 @@ func handler() http.Handler {
 		w.Header().Set("Content-Length", strconv.Itoa(len(document())))
 		_, _ = w.Write(document()) // the client has disconnected
 	})
+	download := sync.OnceValue(func() []byte { return make([]byte, 16<<20) })
+	mux.HandleFunc("/download", func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Length", strconv.Itoa(len(download())))
+		_, _ = w.Write(download()) // the client has disconnected
+	})
 	mux.HandleFunc("/session", func(w http.ResponseWriter, r *http.Request) {
 		cookie, err := r.Cookie("user")
 		if err != nil {
