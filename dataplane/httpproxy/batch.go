@@ -15,7 +15,7 @@ var batches = sync.Pool{New: func() any { return new([]byte) }}
 // batchingConn joins the writes of an HTTP/2 connection. net/http writes the headers and the body of each response
 // separately, and every write takes the whole path through the node's network.
 type batchingConn struct {
-	*net.TCPConn
+	*socket
 
 	mu sync.Mutex
 	// sent is nil until batching starts. It signals that the sender has taken a batch or has ended.
@@ -46,7 +46,7 @@ func (c *batchingConn) batching() bool {
 // Write implements net.Conn. While batching, it returns the error of an earlier write.
 func (c *batchingConn) Write(p []byte) (int, error) {
 	if !c.batching() {
-		return c.TCPConn.Write(p)
+		return c.socket.Write(p)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -104,7 +104,7 @@ func (c *batchingConn) send() {
 		}
 		err := c.TCPConn.SetWriteDeadline(time.Now().Add(stallTimeout))
 		if err == nil {
-			_, err = c.TCPConn.Write(*batch)
+			_, err = c.socket.Write(*batch)
 		}
 		*batch = (*batch)[:0]
 		batches.Put(batch)

@@ -14,7 +14,7 @@ func batchingPair(t *testing.T) (*batchingConn, net.Conn) {
 	t.Cleanup(func() { _ = client.Close() })
 	accepted, err := l.AcceptTCP()
 	must(t, err)
-	c := &batchingConn{TCPConn: accepted}
+	c := &batchingConn{socket: newSocket(accepted)}
 	c.startBatching()
 	return c, client
 }

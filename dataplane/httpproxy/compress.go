@@ -6,7 +6,6 @@ import (
 	"encoding/binary"
 	"hash/crc32"
 	"io"
-	"net"
 	"net/http"
 	"strconv"
 	"sync"
@@ -218,11 +217,11 @@ func (c *compressor) flush() {
 }
 
 // flushBeforeRead flushes a compressed response only if the read would wait, because each flush makes it larger.
-func (x *exchange) flushBeforeRead(socket *net.TCPConn) {
+func (x *exchange) flushBeforeRead(from *socket) {
 	switch {
 	case x.compressor == nil:
 		x.flush()
-	case !hasUnreadData(socket):
+	case !from.hasUnreadData():
 		x.compressor.flush()
 	}
 }

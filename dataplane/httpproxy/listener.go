@@ -131,7 +131,7 @@ func (l *listener) Accept() (net.Conn, error) {
 			addr = loopbackLike(addr)
 		}
 		c := &conn{all: &l.server.clients}
-		c.TCPConn = raw
+		c.socket = newSocket(raw)
 		c.setAddr(addr)
 		if contains(settings.ProxyProtocol, addr) {
 			c.origin = headerMissing

@@ -63,11 +63,11 @@ type upstream struct {
 	sessions tls.ClientSessionCache
 
 	connsMu sync.Mutex
-	conns   map[*net.TCPConn]bool
+	conns   map[*socket]bool
 }
 
 func newUpstream(p *pool, addr netip.AddrPort, h2c bool) *upstream {
-	u := &upstream{pool: p, addr: addr, conns: map[*net.TCPConn]bool{}}
+	u := &upstream{pool: p, addr: addr, conns: map[*socket]bool{}}
 	u.accepting, u.stopAccepting = context.WithCancel(context.Background())
 	u.http1.upstream = u
 	if h2c {
@@ -127,7 +127,7 @@ func (u *upstream) release() {
 type upstreamConn struct {
 	// stream is socket itself, or TLS on top of it.
 	stream
-	socket   *net.TCPConn
+	socket   *socket
 	upstream *upstream
 }
 
@@ -178,10 +178,13 @@ func (u *upstream) dial() (none upstreamConn, _ error) {
 
 // connect includes the TLS handshake, so that a request can still use another upstream if the handshake fails.
 func (u *upstream) connect(timeout time.Duration) (upstreamConn, error) {
-	socket, err := (&net.Dialer{Timeout: timeout}).DialTCP(u.accepting, "tcp", netip.AddrPort{}, u.addr)
-	config := u.tlsConfig()
-	if err != nil || config == nil {
-		return upstreamConn{socket, socket, u}, err
+	tcp, err := (&net.Dialer{Timeout: timeout}).DialTCP(u.accepting, "tcp", netip.AddrPort{}, u.addr)
+	if err != nil {
+		return upstreamConn{}, err
+	}
+	socket, config := newSocket(tcp), u.tlsConfig()
+	if config == nil {
+		return upstreamConn{socket, socket, u}, nil
 	}
 	ctx, cancel := context.WithTimeout(u.accepting, handshakeTimeout)
 	defer cancel()
