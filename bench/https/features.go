@@ -9,7 +9,6 @@ import (
 	"net"
 	"net/http"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -144,9 +143,7 @@ func (b *bench) measureFeatures(ctx context.Context, p proxy) (values []float64,
 		if err != nil {
 			return nil, err
 		}
-		for _, options := range [][]string{
-			{"--h1", "-c", strconv.Itoa(concurrency)}, {"-c", "8", "-m", strconv.Itoa(concurrency / 8)},
-		} {
+		for _, options := range [][]string{b.clients(f.url, false), b.clients(f.url, true)} {
 			r, err := b.rates(p, func() (float64, error) {
 				latencies, _, err := b.h2load(ctx, p, f.url, append(options, "-H", f.header+": "+f.value)...)
 				return float64(len(latencies)), err

@@ -20,8 +20,10 @@ import (
 )
 
 const (
-	// concurrency is the number of requests in flight at full load, and handshakers the number of handshakes.
-	concurrency, handshakers = 64, 8
+	// handshakers is the number of handshakes in flight, and downloaders the number of downloads.
+	handshakers, downloaders = 8, 4
+	// streams is the number of requests in flight on an HTTP/2 connection.
+	streams = 8
 	// pacedClients send pacedRate requests per second each, which every proxy can handle.
 	pacedClients, pacedRate = 10, 100
 	pageURL                 = "https://" + appName + "/page"
@@ -93,10 +95,10 @@ type workload struct {
 }
 
 var loads = []workload{
-	fullLoad("http1", "HTTP/1.1 requests", pageURL, fmt.Sprintf("--h1 -c %d", concurrency)),
-	fullLoad("http2", "HTTP/2 requests", pageURL, fmt.Sprintf("-c 8 -m %d", concurrency/8)),
-	fullLoad("download1", "HTTP/1.1 download, MiB", downloadURL, "--h1 -c 4"),
-	fullLoad("download2", "HTTP/2 download, MiB", downloadURL, "-c 4"),
+	fullLoad("http1", "HTTP/1.1 requests", pageURL, false),
+	fullLoad("http2", "HTTP/2 requests", pageURL, true),
+	fullLoad("download1", "HTTP/1.1 download, MiB", downloadURL, false),
+	fullLoad("download2", "HTTP/2 download, MiB", downloadURL, true),
 	{"handshakes", []row{{"Handshakes per CPU second", "%.0f"}, {"Handshakes per second", "%.0f"}},
 		func(b *bench, ctx context.Context, p proxy) ([]float64, error) {
 			r, err := b.rates(p, func() (float64, error) { return b.handshakes(ctx, p) })
@@ -115,15 +117,30 @@ var loads = []workload{
 		}},
 }
 
+// clients returns the options of h2load for full load.
+func (b *bench) clients(url string, http2 bool) []string {
+	connections, each := b.concurrency, 1
+	if url == downloadURL {
+		connections = downloaders
+	} else if http2 {
+		connections, each = b.concurrency/streams, streams
+	}
+	options := []string{"-c", strconv.Itoa(connections), "-m", strconv.Itoa(each)}
+	if !http2 {
+		options = append(options, "--h1")
+	}
+	return options
+}
+
 // fullLoad runs h2load without a rate limit. It counts MiB for downloadURL, and otherwise requests.
-func fullLoad(name, unit, url, options string) workload {
+func fullLoad(name, unit, url string, http2 bool) workload {
 	rows := []row{
 		{unit + " per CPU second", "%.0f"}, {unit + " per CPU second, with the task", "%.0f"},
 		{unit + " per CPU second, with the task and the client", "%.0f"}, {unit + " per second", "%.0f"},
 	}
 	return workload{name, rows, func(b *bench, ctx context.Context, p proxy) ([]float64, error) {
 		r, err := b.rates(p, func() (float64, error) {
-			latencies, bytes, err := b.h2load(ctx, p, url, strings.Fields(options)...)
+			latencies, bytes, err := b.h2load(ctx, p, url, b.clients(url, http2)...)
 			if url == downloadURL {
 				return bytes / (1 << 20), err
 			}

@@ -26,6 +26,7 @@ type bench struct {
 	// roots verifies the certificate that all proxies use.
 	roots           *x509.CertPool
 	rounds, updates int
+	concurrency     int
 	slice, outage   time.Duration
 	// peers and loads are the selection for the measurements speed and remote.
 	peers []peer
@@ -44,6 +45,7 @@ func run(ctx context.Context) error {
 	flag.StringVar(&b.programs, "programs", ".cache/clients", "the directory into which `packages https` installs")
 	flag.IntVar(&b.rounds, "rounds", 7, "rounds of speed, remote, features, certificates and names")
 	flag.IntVar(&b.updates, "updates", 30, "rolling updates for each proxy")
+	flag.IntVar(&b.concurrency, "concurrency", 64, "requests in flight at full load")
 	flag.DurationVar(&b.slice, "slice", 2*time.Second, "duration of one measurement of speed")
 	flag.DurationVar(&b.outage, "outage", time.Minute, "time without shoald")
 	before := flag.String("before", "", "another shoald, which speed and remote measure on a second lab")
@@ -63,8 +65,8 @@ func run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if min(b.rounds, b.updates) < 1 || b.slice < 100*time.Millisecond {
-		return errors.New("all numbers must be at least 1, and -slice at least 100ms")
+	if min(b.rounds, b.updates, b.concurrency/streams) < 1 || b.slice < 100*time.Millisecond {
+		return errors.New("all numbers must be at least 1, -concurrency at least 8, and -slice at least 100ms")
 	}
 	if b.programs, err = filepath.Abs(b.programs); err != nil {
 		return err
