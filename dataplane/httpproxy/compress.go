@@ -215,13 +215,3 @@ func (c *compressor) flush() {
 	c.send(false)
 	c.x.flush()
 }
-
-// flushBeforeRead flushes a compressed response only if the read would wait, because each flush makes it larger.
-func (x *exchange) flushBeforeRead(from *socket) {
-	switch {
-	case x.compressor == nil:
-		x.flush()
-	case !from.hasUnreadData():
-		x.compressor.flush()
-	}
-}

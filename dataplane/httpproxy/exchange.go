@@ -55,6 +55,8 @@ type exchange struct {
 	written   int64
 	// unflushed is set while a part of the response may be in a buffer.
 	unflushed bool
+	// gathering is set while the client's socket joins writes. It implies unflushed.
+	gathering bool
 	// closes makes the response ask the client to reconnect.
 	closes bool
 	// failure is the reason for a 502, 503 or 504.
@@ -123,14 +125,35 @@ func (x *exchange) Write(p []byte) (int, error) {
 	return n, err
 }
 
-func (x *exchange) flush() {
+func (x *exchange) flush() { x.flushOrGather(false) }
+
+// flushOrGather empties the buffers of net/http. If more data follows immediately, the socket may keep the content.
+func (x *exchange) flushOrGather(more bool) {
 	if !x.unflushed {
 		return
 	}
-	x.unflushed = false
 	x.writing.steps.Add(1)
+	if more && !x.gathering {
+		x.conn.gather(&x.writing)
+	}
 	_ = http.NewResponseController(x.ResponseWriter).Flush() // a failure cancels the request's context
+	if !more && x.gathering {
+		x.conn.sendGathered()
+	}
+	x.unflushed, x.gathering = more, more
 	x.writing.steps.Add(1)
+}
+
+// flushBeforeRead ensures that the client has the response so far while the proxy waits for the task.
+func (x *exchange) flushBeforeRead(task upstreamConn) {
+	switch {
+	case x.compressor == nil:
+		// HTTP/2 has batchingConn. With TLS, a read can wait although the task's socket has data.
+		x.flushOrGather(x.unflushed && x.request.ProtoMajor == 1 && !x.bodyRemains() && !task.usesTLS() &&
+			task.socket.hasUnreadData())
+	case !task.socket.hasUnreadData(): // each flush makes a compressed response larger
+		x.compressor.flush()
+	}
 }
 
 // record counts the response when its headers are known, so that a long stream counts immediately.
@@ -147,6 +170,9 @@ func (x *exchange) record(status int) {
 func (x *exchange) finish(log bool) {
 	if x.upstream != nil {
 		x.upstream.release()
+	}
+	if x.gathering {
+		x.flush()
 	}
 	if x.request.ProtoMajor == 2 {
 		// The request must count against the client's limit for as long as it waits for that client.

@@ -43,7 +43,7 @@ type http1Conn struct {
 // Read implements io.Reader. It first flushes the response, because the application may take long to continue it.
 func (c *http1Conn) Read(p []byte) (int, error) {
 	if c.copying != nil {
-		c.copying.flushBeforeRead(c.socket)
+		c.copying.flushBeforeRead(c.upstreamConn)
 	}
 	return c.upstreamConn.Read(p)
 }

@@ -23,7 +23,11 @@ func sendNow(fd uintptr, p []byte) (int, syscall.Errno) {
 
 // hasUnreadData reports whether a read of the socket would return data immediately.
 func (s *socket) hasUnreadData() (has bool) {
-	err := s.raw.Control(func(fd uintptr) {
+	raw, err := s.SyscallConn() // with s.raw, the closure would be allocated
+	if err != nil {
+		return false
+	}
+	err = raw.Control(func(fd uintptr) {
 		n, err := unix.IoctlGetUint32(int(fd), unix.SIOCINQ)
 		has = err == nil && n > 0
 	})
