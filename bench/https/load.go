@@ -41,7 +41,11 @@ func (b *bench) h2load(ctx context.Context, p proxy, url string, options ...stri
 	}
 	args := append(options, "--duration", strconv.Itoa(int(b.slice.Milliseconds()))+"ms",
 		"--tls13-ciphers", "TLS_AES_128_GCM_SHA256", "--log-file", log, "--connect-to", p.Proxy.String(), url)
-	out, err := exec.CommandContext(ctx, "h2load", args...).CombinedOutput()
+	args = slices.Insert(args, 0, "h2load")
+	if b.realTime {
+		args = slices.Insert(args, 0, "chrt", "--fifo", "1")
+	}
+	out, err := exec.CommandContext(ctx, args[0], args[1:]...).CombinedOutput()
 	size := bodyBytes.FindSubmatch(out)
 	if err != nil || size == nil || !strings.Contains(string(out), " 0 failed, 0 errored") {
 		return nil, 0, fmt.Errorf("h2load failed for %s (%v):\n%s", p.name, err, out) //nolint:errorlint // may be nil
@@ -91,7 +95,7 @@ func (b *bench) handshakes(ctx context.Context, p proxy) (float64, error) {
 type workload struct {
 	name string
 	rows []row
-	run  func(*bench, context.Context, proxy) ([]float64, error)
+	run  func(context.Context, *bench, proxy) ([]float64, error)
 }
 
 var loads = []workload{
@@ -100,18 +104,18 @@ var loads = []workload{
 	fullLoad("download1", "HTTP/1.1 download, MiB", downloadURL, false),
 	fullLoad("download2", "HTTP/2 download, MiB", downloadURL, true),
 	{"handshakes", []row{{"Handshakes per CPU second", "%.0f"}, {"Handshakes per second", "%.0f"}},
-		func(b *bench, ctx context.Context, p proxy) ([]float64, error) {
+		func(ctx context.Context, b *bench, p proxy) ([]float64, error) {
 			r, err := b.rates(p, func() (float64, error) { return b.handshakes(ctx, p) })
 			return []float64{r.proxy, r.perSecond}, err
 		}},
 	{"latency", []row{{"p99 latency at 1,000 requests per second (ms)", "%.2f"}},
-		func(b *bench, ctx context.Context, p proxy) ([]float64, error) {
+		func(ctx context.Context, b *bench, p proxy) ([]float64, error) {
 			latencies, _, err := b.h2load(ctx, p, pageURL,
 				"-c", strconv.Itoa(pacedClients), "--rps", strconv.Itoa(pacedRate))
 			return []float64{stats.Quantile(latencies, 0.99)}, err
 		}},
 	{"memory", []row{{"Anonymous memory after load (MiB)", "%.0f"}, {"Resident memory after load (MiB)", "%.0f"}},
-		func(_ *bench, _ context.Context, p proxy) ([]float64, error) {
+		func(_ context.Context, _ *bench, p proxy) ([]float64, error) {
 			u, err := p.usage()
 			return []float64{u.anonymousMiB, u.residentMiB}, err
 		}},
@@ -138,7 +142,10 @@ func fullLoad(name, unit, url string, http2 bool) workload {
 		{unit + " per CPU second", "%.0f"}, {unit + " per CPU second, with the task", "%.0f"},
 		{unit + " per CPU second, with the task and the client", "%.0f"}, {unit + " per second", "%.0f"},
 	}
-	return workload{name, rows, func(b *bench, ctx context.Context, p proxy) ([]float64, error) {
+	if url == downloadURL {
+		rows = rows[:3] // h2load exceeds the time slice while a socket always has data
+	}
+	return workload{name, rows, func(ctx context.Context, b *bench, p proxy) ([]float64, error) {
 		r, err := b.rates(p, func() (float64, error) {
 			latencies, bytes, err := b.h2load(ctx, p, url, b.clients(url, http2)...)
 			if url == downloadURL {
@@ -146,14 +153,14 @@ func fullLoad(name, unit, url string, http2 bool) workload {
 			}
 			return float64(len(latencies)), err
 		})
-		return []float64{r.proxy, r.withTask, r.withClient, r.perSecond}, err
+		return []float64{r.proxy, r.withTask, r.withClient, r.perSecond}[:len(rows)], err
 	}}
 }
 
 // measure returns one value for each row of the selected loads.
 func (b *bench) measure(ctx context.Context, p proxy) (values []float64, err error) {
 	for _, l := range b.loads {
-		more, err := l.run(b, ctx, p)
+		more, err := l.run(ctx, b, p)
 		if err != nil {
 			return nil, err
 		}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os/exec"
+	"strconv"
 	"syscall"
 	"time"
 
@@ -71,6 +73,22 @@ func (p proxy) usage() (u usage, err error) {
 		return u, fmt.Errorf("%s has exited", p.name)
 	}
 	return u, nil
+}
+
+// setRealTime lets the threads of the proxy and its task run until they wait. With the default policy, the number of
+// context switches for each request varies between rounds.
+func (p proxy) setRealTime(ctx context.Context) error {
+	u, err := p.usage()
+	if err != nil {
+		return err
+	}
+	for _, pid := range append(u.pids, p.taskPid) {
+		chrt := exec.CommandContext(ctx, "chrt", "--all-tasks", "--fifo", "--pid", "1", strconv.Itoa(pid))
+		if out, err := chrt.CombinedOutput(); err != nil {
+			return fmt.Errorf("set a real-time priority for %s: %w: %s", p.name, err, out)
+		}
+	}
+	return nil
 }
 
 // rates is the amount of work for each CPU second of more and more processes, and for each second.

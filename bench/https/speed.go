@@ -85,6 +85,13 @@ func (b *bench) compareSpeed(ctx context.Context, host string) error {
 // compare measures all proxies in each round, in a rotating order. A ratio compares values of the same round.
 func (b *bench) compare(ctx context.Context, proxies []proxy, rows []row,
 	measure func(context.Context, proxy) ([]float64, error)) error {
+	if b.realTime {
+		for _, p := range proxies {
+			if err := p.setRealTime(ctx); err != nil {
+				return err
+			}
+		}
+	}
 	results := make([][][]float64, len(proxies)) // by proxy, round and row
 	for round := range b.rounds {
 		for turn := range proxies {
