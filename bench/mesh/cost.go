@@ -3,13 +3,13 @@ package main
 import (
 	"fmt"
 	"os"
-	"runtime"
 	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"shoal/bench/stats"
+	"shoal/overlay/netns"
 )
 
 const focusCost = "cost"
@@ -28,14 +28,16 @@ const realTimeVariable = "SHOAL_BENCH_REAL_TIME"
 
 // withPriority runs the loop of a client or server. Only its own thread receives the real-time priority.
 func withPriority(loop func() error) error {
-	if os.Getenv(realTimeVariable) != "" {
-		runtime.LockOSThread()
+	if os.Getenv(realTimeVariable) == "" {
+		return loop()
+	}
+	return netns.Do("/proc/self/ns/net", func() error { // keeps the loop on one thread
 		policy := unix.SchedAttr{Policy: unix.SCHED_FIFO, Priority: 1, Flags: unix.SCHED_FLAG_RESET_ON_FORK}
 		if err := unix.SchedSetAttr(0, &policy, 0); err != nil {
 			return fmt.Errorf("set a real-time priority: %w", err)
 		}
-	}
-	return loop()
+		return loop()
+	})
 }
 
 // costReport compares a contender with Shoal's eBPF datapath.
