@@ -23,6 +23,7 @@ const servedPort = 80
 
 // serve has a task answer each datagram, and each line of a connection, with its name and the client that it sees.
 // After the line "echo" it sends everything back. After "wait" it answers again when the test sends to speak.
+// A datagram that starts with "echo" is returned unchanged.
 func (n node) serve(task string) {
 	var l net.Listener
 	var p net.PacketConn
@@ -40,11 +41,15 @@ func (n node) serve(task string) {
 	}()
 	go func() {
 		for b := make([]byte, 1<<16); ; {
-			_, from, err := p.ReadFrom(b)
+			size, from, err := p.ReadFrom(b)
 			if err != nil {
 				return
 			}
-			_, _ = p.WriteTo(fmt.Appendln(nil, task, from), from) // the client notices what is lost
+			reply := b[:size]
+			if !strings.HasPrefix(string(reply), "echo") {
+				reply = fmt.Appendln(nil, task, from)
+			}
+			_, _ = p.WriteTo(reply, from) // the client notices what is lost
 		}
 	}()
 }
