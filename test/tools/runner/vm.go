@@ -16,7 +16,7 @@ type machine struct {
 	tests []selection
 }
 
-var needsVM = Needs{"run vm", "build"}
+var needsVM = Needs{"run vm bench", "build"} // the group bench contains ethtool
 
 // rtnlFeatureTests matches the tests of overlay/rtnl that need WireGuard or ipvlan.
 const rtnlFeatureTests = "^TestLab(WireGuard.*|NothingInTheClear|Subinterfaces)$"
@@ -64,6 +64,10 @@ var moreMachines = []machine{
 		{"./dataplane/ipvs", ipv6Packets, ""},
 		{"./test/integration/ports", "^TestLab(Flood|Rules)$/^(full_table|a_queue)$", ""},
 		{"./node/runtime/containerd", "^Test(LabSize|Hold.*)$", ""},
+	}},
+	{"fastpath", "", []selection{
+		{"./test/integration/https", "^TestFastPath$", ""},
+		{"./test/integration/ports", "^TestLabDatagrams$", ""},
 	}},
 	// This machine adds an encrypted network behind NAT and inside a VPN.
 	{"underlays", "", []selection{{"./test/e2e", "^TestUnderlays$", ""}}},
