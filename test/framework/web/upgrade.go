@@ -50,18 +50,22 @@ func Upgrade(ctx context.Context, l *lab.Lab, shoald, dir string) error {
 		if err := errors.Join(l.ReplaceDaemon(ctx, h, next), l.Ready(ctx)); err != nil {
 			return err
 		}
-		err = lab.WaitFor(ctx, waitTimeout, "a new proxy on "+h.Name, func(context.Context) error {
-			now, err := h.ProxyPids()
-			if err == nil && !slices.ContainsFunc(now, func(pid int) bool { return !slices.Contains(old, pid) }) {
-				err = fmt.Errorf("the proxy is still process %v", now)
-			}
-			return err
-		})
-		if err != nil {
+		if err := AwaitNewProxy(ctx, h, old); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// AwaitNewProxy waits until the host runs a proxy whose process ID is not in old.
+func AwaitNewProxy(ctx context.Context, h lab.Host, old []int) error {
+	return lab.WaitFor(ctx, waitTimeout, "a new proxy on "+h.Name, func(context.Context) error {
+		now, err := h.ProxyPids()
+		if err == nil && !slices.ContainsFunc(now, func(pid int) bool { return !slices.Contains(old, pid) }) {
+			err = fmt.Errorf("the proxy is still process %v", now)
+		}
+		return err
+	})
 }
 
 // AwaitProxies waits until each host runs exactly n proxy processes.
