@@ -80,8 +80,8 @@ func (t *Table) setForSnapshot(owner string) (s Set, view *ownerView, ok bool) {
 
 // Restore loads the output of an earlier table's Snapshot. Call it before anything else. Records of other owners count
 // like those from any node that was away for a while. Owners that were unreachable are still marked as down. Own
-// records stay visible until Open, unless they are written again or removed; the table must be held (see Hold). After
-// an error the table is unchanged.
+// records stay visible until Open, unless they are written again or removed; the table must be held (see Hold). New
+// writes use a higher epoch than those records. After an error the table is unchanged.
 func (t *Table) Restore(memory []byte) error {
 	sets, down, own, err := decodeSnapshot(memory)
 	if err != nil {
@@ -99,6 +99,9 @@ func (t *Table) Restore(memory []byte) error {
 	for _, r := range own {
 		if r.Owner == t.self && !r.Deleted && r.valid() {
 			t.previousRun[r.Key] = newEntry(r)
+			if r.Epoch >= t.owners[t.self].epoch { // detectRollback raised the epoch in an earlier run
+				t.owners[t.self] = newOwnerState(min(r.Epoch+1, EpochMax))
+			}
 		}
 	}
 	t.owners[t.self].view = nil

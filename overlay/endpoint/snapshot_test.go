@@ -95,6 +95,22 @@ func TestSnapshotKeepsUnreachableOwnersAsDown(t *testing.T) {
 	}
 }
 
+// After a node's disk was restored from an old copy, the table's epoch is ahead of the daemon's count of its starts.
+func TestRestoreNeverReusesAnEpoch(t *testing.T) {
+	old := New("a", 5)
+	old.Set(NodeKey, val(""))
+	for start, want := range map[uint64]uint64{3: 6, 5: 6, 6: 6, 8: 8} {
+		next := New("a", start)
+		next.Hold()
+		if err := next.Restore(old.Snapshot()); err != nil {
+			t.Fatal(err)
+		}
+		if got := next.Set(NodeKey, val("")).At(); got != (Position{want, 1}) {
+			t.Errorf("the first write of start %d is %v, want epoch %d", start, got, want)
+		}
+	}
+}
+
 func TestDamagedMemoryIsRefused(t *testing.T) {
 	tab := New("a", 1)
 	tab.Set("t1", val("web", "n1"))
