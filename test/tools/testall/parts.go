@@ -15,7 +15,7 @@ var parts = []part{
 	{"shard-3", ".ci/run 3"},
 	{"extra", "go run ./test/tools/runner extra"},
 	{"vm-extra", "go run ./test/tools/runner vm-extra"},
-	{"firewalls", packages + "run firewalls; " + labTest +
+	{"firewalls", packages + "run firewalls; make sample-images; " + labTest +
 		"-tags lab -run '^TestLabFirewalls$' ./test/integration/ports"},
 	{"scripts", packages + "run conformance; make build; " + labTest +
 		"-tags lab -timeout 30m -parallel 8 -run '^TestScripts$/^(debian|installed)$' ./test/conformance"},
