@@ -118,8 +118,13 @@ func (m *Manager) Joined(ctx context.Context) error {
 // that node.
 func (m *Manager) LeaveRaft(ctx context.Context) error {
 	m.StopEnrolment()
+	var untried map[string]bool
 	for {
-		err := m.leaveOnce(ctx)
+		if len(untried) == 0 {
+			untried = managersOf(m.store.View().Nodes())
+			delete(untried, m.cfg.NodeID)
+		}
+		err := m.leaveOnce(ctx, untried)
 		if err == nil {
 			return nil
 		}
@@ -129,13 +134,17 @@ func (m *Manager) LeaveRaft(ctx context.Context) error {
 	}
 }
 
-func (m *Manager) leaveOnce(ctx context.Context) error {
+// leaveOnce makes one attempt to leave. A leader prefers a successor in untried, and deletes it from that set, because
+// a successor that is also leaving may return the leadership.
+func (m *Manager) leaveOnce(ctx context.Context, untried map[string]bool) error {
 	if voters := raftnode.Voters(m.raft.Members()); len(voters) == 0 ||
 		len(voters) == 1 && voters[0].ID == m.cfg.NodeID {
 		return m.awaitSuccessor()
 	}
 	if m.raft.IsLeader() {
-		if err := m.raft.TransferLeadership(ctx, ""); err != nil {
+		next := successor(untried, m.raft.Members())
+		delete(untried, next)
+		if err := m.raft.TransferLeadership(ctx, next); err != nil {
 			return err
 		}
 	}
