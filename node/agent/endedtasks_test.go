@@ -143,6 +143,36 @@ func TestAnEndedTaskStaysEnded(t *testing.T) {
 	}
 }
 
+// The managers send an ended task without its specification. The node's saved state may still say that the task runs,
+// for example because the disk was full when it ended.
+func TestEndedTaskWithOutdatedState(t *testing.T) {
+	for _, when := range []string{"while it runs", "after a restart"} {
+		t.Run(when, func(t *testing.T) {
+			n := newNode(t)
+			web := task("t1", "web", running)
+			n.assign(true, web)
+			n.untilState("t1", running)
+			path := filepath.Join(n.dir, "tasks", "t1", "state.json")
+			outdated, err := durable.Read(path)
+			if when == "after a restart" {
+				n.assign(false, withDesired(web, shutdown))
+				n.untilState("t1", shutdown)
+			}
+			n.assign(false, history(web))
+			n.untilRetired("t1")
+			n.halt()
+			if err := errors.Join(err, durable.Write(path, outdated)); err != nil {
+				t.Fatal(err)
+			}
+			n.boot()
+			n.untilRetired("t1")
+			if got := n.count("start t1"); got != 1 {
+				t.Errorf("the task ran %d times", got)
+			}
+		})
+	}
+}
+
 // TestAStartedTaskStartsOnce: a node that has lost the state of a task which it had started says so. Whether the task
 // is replaced is up to the restart policy of its service.
 func TestAStartedTaskStartsOnce(t *testing.T) {

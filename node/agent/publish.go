@@ -143,6 +143,11 @@ const (
 // drain removes the task from names and balancers on every node before it is stopped. If clients looked up the task's
 // own address, it then waits until that answer has expired, since they may still connect.
 func (w *taskRunner) drain(ctx context.Context, t *api.Task) {
+	if t.Spec.ContainerSpec == nil { // the managers already count the task as ended, and have released its addresses
+		w.withdraw()
+		w.restoreDone()
+		return
+	}
 	w.publish(t, endpoint.Draining)
 	w.restoreDone()
 	if missing := w.awaitApplied(ctx); len(missing) > 0 {
