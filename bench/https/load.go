@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -28,7 +29,13 @@ const (
 	pacedClients, pacedRate = 10, 100
 	pageURL                 = "https://" + appName + "/page"
 	downloadURL             = "https://" + appName + "/download"
+	// overrunMax limits h2load after its time slice. On an overloaded machine, it sometimes never exits.
+	overrunMax = 10 * time.Second
+	// attemptsMax limits the attempts of a measurement that fails with errOverloaded.
+	attemptsMax = 4
 )
+
+var errOverloaded = errors.New("the time slice is too short for this machine: increase -slice")
 
 // bodyBytes matches the size of all response bodies in the output of h2load. It includes unfinished responses.
 var bodyBytes = regexp.MustCompile(`\((\d+)\) data`)
@@ -45,7 +52,12 @@ func (b *bench) h2load(ctx context.Context, p proxy, url string, options ...stri
 	if b.realTime {
 		args = slices.Insert(args, 0, "chrt", "--fifo", "1")
 	}
+	ctx, cancel := context.WithTimeoutCause(ctx, b.slice+overrunMax, errOverloaded)
+	defer cancel()
 	out, err := exec.CommandContext(ctx, args[0], args[1:]...).CombinedOutput()
+	if ctx.Err() != nil {
+		return nil, 0, fmt.Errorf("h2load did not finish for %s: %w", p.name, context.Cause(ctx))
+	}
 	size := bodyBytes.FindSubmatch(out)
 	if err != nil || size == nil || !strings.Contains(string(out), " 0 failed, 0 errored") {
 		return nil, 0, fmt.Errorf("h2load failed for %s (%v):\n%s", p.name, err, out) //nolint:errorlint // may be nil
@@ -161,6 +173,10 @@ func fullLoad(name, unit, url string, http2 bool) workload {
 func (b *bench) measure(ctx context.Context, p proxy) (values []float64, err error) {
 	for _, l := range b.loads {
 		more, err := l.run(ctx, b, p)
+		for attempt := 1; attempt < attemptsMax && errors.Is(err, errOverloaded); attempt++ {
+			fmt.Fprintln(os.Stderr, "repeating a measurement:", err)
+			more, err = l.run(ctx, b, p)
+		}
 		if err != nil {
 			return nil, err
 		}

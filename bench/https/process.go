@@ -115,7 +115,7 @@ func (b *bench) rates(p proxy, work func() (float64, error)) (rates, error) {
 	before, beforeErr := cpuTimes()
 	amount, err := work()
 	if err == nil && amount == 0 {
-		err = fmt.Errorf("%s completed no work in %s: increase -slice", p.name, b.slice)
+		err = fmt.Errorf("%s completed no work: %w", p.name, errOverloaded)
 	}
 	after, afterErr := cpuTimes()
 	per := func(i int) float64 { return amount / (after[i] - before[i]).Seconds() }
