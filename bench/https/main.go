@@ -49,7 +49,7 @@ func run(ctx context.Context) error {
 	flag.IntVar(&b.concurrency, "concurrency", 64, "requests in flight at full load")
 	flag.DurationVar(&b.slice, "slice", 2*time.Second, "duration of one measurement of speed")
 	flag.DurationVar(&b.outage, "outage", time.Minute, "time without shoald")
-	flag.BoolVar(&b.realTime, "real-time", false, "prevent preemption, for repeatable instruction counts in the VM")
+	flag.BoolVar(&b.realTime, "real-time", false, "prevent preemption, for steadier instruction counts in the VM")
 	before := flag.String("before", "", "another shoald, which speed and remote measure on a second lab")
 	beforeSubnet := flag.String("before-subnet", "10.79.1.0/24", "an unused /24 for the second lab")
 	selectionFlag(&b.peers, "peers", peers, func(p peer) string { return p.name })
