@@ -57,7 +57,10 @@ func (l *Lab) WithClone(ctx context.Context, original Host, use func(clone Host)
 	if err := errors.Join(h.followInterface(), l.StartDaemon(ctx, h)); err != nil {
 		return err
 	}
-	return use(h)
+	if err := use(h); err != nil {
+		return fmt.Errorf("%w%s", err, tail(h.LogFile())) // the log is removed with the machine
+	}
+	return nil
 }
 
 // followInterface makes a stopped node use the address of its NIC. With a fixed address, a clone would never start.

@@ -250,5 +250,9 @@ func tail(path string) string {
 	if err != nil || len(raw) == 0 {
 		return ""
 	}
-	return "\n" + path + " ends:\n" + string(raw[max(0, len(raw)-2000):])
+	end := len(raw)
+	if crash := bytes.LastIndex(raw, []byte("\npanic: ")); crash >= 0 { // the cause precedes a long stack
+		end = crash
+	}
+	return "\n" + path + " ends:\n" + string(raw[max(0, end-2000):min(len(raw), end+4000)])
 }
