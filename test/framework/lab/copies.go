@@ -36,7 +36,7 @@ func (l *Lab) WithClone(ctx context.Context, original Host, use func(clone Host)
 	dir, number := filepath.Join(l.cfg.Dir, "clone"), l.cfg.Hosts+1
 	h := Host{
 		Index: number, Name: "clone", Namespace: l.cfg.Prefix + "-clone", Address: l.address(number),
-		Address6: l.address6(number), NAT: Public,
+		Address6: l.address6(number), NAT: Public, program: l.cfg.Upgraded[original.Name],
 		Dir: dir, State: filepath.Join(dir, "disk"), Socket: filepath.Join(dir, "shoal.sock"),
 	}
 	if err := errors.Join(os.Mkdir(dir, 0o755), l.SaveDisk(ctx, original, h.image())); err != nil {

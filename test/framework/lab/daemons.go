@@ -135,7 +135,7 @@ func (l *Lab) StartDaemon(ctx context.Context, h Host) error {
 
 // shoald returns a command of a host's shoald, with the flags of its node.
 func (l *Lab) shoald(ctx context.Context, h Host, command string) (*exec.Cmd, error) {
-	program := cmp.Or(l.cfg.Upgraded[h.Name], l.cfg.Shoald)
+	program := cmp.Or(h.program, l.cfg.Upgraded[h.Name], l.cfg.Shoald)
 	path, err := l.withClock(h, program)
 	if err != nil {
 		return nil, fmt.Errorf("set the clock of %s: %w", h.Name, err)

@@ -106,6 +106,8 @@ type Host struct {
 	Public netip.Addr
 	// home is placement.home.
 	home int
+	// program is the shoald of a clone whose original runs another build than Config.Shoald.
+	program string
 	// Dir contains all files of the host, and State the persistent ones of its daemon. Socket is the daemon's API
 	// socket.
 	Dir, State, Socket string
