@@ -30,8 +30,12 @@ func (c *cluster) joinTunnel(ctx context.Context, h lab.Host, token string) erro
 		if err := c.runOn(ctx, h, fmt.Sprint(command, " ", c.manager().Address)); err != nil {
 			return err
 		}
+		id, err := c.output(ctx, h, "info --format {{.Swarm.NodeID}}", nil) // a lost node may have the same name
+		if err != nil {
+			return err
+		}
 		return c.run(ctx, fmt.Sprintf("node update --label-add shoal.tunnel.endpoint=%s "+
-			"--label-add shoal.tunnel.relay=false %s", h.Address, h.Name))
+			"--label-add shoal.tunnel.relay=false %s", h.Address, strings.TrimSpace(id)))
 	}
 	joined := make(chan error, 1)
 	go func() { joined <- c.runOn(ctx, h, command) }()
