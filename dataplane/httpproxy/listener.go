@@ -120,6 +120,8 @@ type listener struct {
 // balancers itself.
 func (l *listener) Accept() (net.Conn, error) {
 	for {
+		// Go enables TCP keepalives. They must stay on, because the eBPF datapath forgets a connection to the proxy
+		// after ten minutes of silence (PROXY_TIMEOUT).
 		raw, err := l.AcceptTCP()
 		if err != nil {
 			return nil, err

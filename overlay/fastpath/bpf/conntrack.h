@@ -443,7 +443,7 @@ static __always_inline enum ct_verdict ct_update_syn(struct nf_conn *ct, enum ct
 
 static __always_inline __u32 established_timeout(const struct connection *c, bool ipv6)
 {
-	const __u32 *server = c->post_nat.dest.ip;
+	const __u32 *server = c->post_nat.dest.ip; // word 2 cannot differ alone, because no task is in the proxy's /64
 	bool proxy = c->host_mode && server[0] == cfg_mesh_addr[ipv6].ip[0] && server[1] == cfg_mesh_addr[ipv6].ip[1] &&
 		     server[3] == cfg_mesh_addr[ipv6].ip[3];
 	return proxy ? PROXY_TIMEOUT : cfg_tcp_timeout_established;
