@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -16,13 +17,16 @@ import (
 	"shoal/node/netview"
 )
 
+// harmlessConditions are omitted from the node's status message, because nothing is wrong with the node.
+var harmlessConditions = []api.ProblemCode{problem.PortWithoutAddress, problem.NetworkRepaired, problem.FirewallDenies}
+
 // Describe implements cluster.Daemon.
 func (d *Daemon) Describe() api.NodeReport {
 	nanoCPUs, memory := engineapi.Resources()
 	can, own := d.currentCapabilities(), d.cfg.Settings()
 	var shown []string
 	for _, c := range can.Conditions {
-		if c.Code != problem.PortWithoutAddress && c.Code != problem.NetworkRepaired { // nothing is wrong with the node
+		if !slices.Contains(harmlessConditions, c.Code) {
 			shown = append(shown, c.Message)
 		}
 	}
@@ -54,7 +58,7 @@ func (d *Daemon) Describe() api.NodeReport {
 	return r
 }
 
-// currentCapabilities adds the condition that ends by itself, and that older managers would show as an error.
+// currentCapabilities adds the notices that must stay out of Messages, which older managers show as errors.
 func (d *Daemon) currentCapabilities() api.Capabilities {
 	can := d.withTunnelSupport(d.capabilities.report())
 	r := d.running.Load()
@@ -66,6 +70,7 @@ func (d *Daemon) currentCapabilities() api.Capabilities {
 		can.Conditions = append(can.Conditions, api.Condition{Code: problem.NetworkRepaired,
 			Message: "the node reverted changes that another process made in the last ten minutes"})
 	}
+	can.Conditions = append(can.Conditions, r.syncer.DeniedConditions()...)
 	return can
 }
 

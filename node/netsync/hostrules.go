@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"shoal/control/api"
 	"shoal/control/api/problem"
 	"shoal/dataplane/ruleset"
@@ -120,6 +122,25 @@ func (s *Syncer) Denied() []string {
 	s.hostRules.mu.Lock()
 	defer s.hostRules.mu.Unlock()
 	return slices.Clone(s.hostRules.denied)
+}
+
+// deniedVersion is the protocol version since which managers know problem.FirewallDenies.
+const deniedVersion = 6
+
+// DeniedConditions returns Denied as notices. It returns nothing while an older manager would show them as errors,
+// because the rules may be intentional.
+func (s *Syncer) DeniedConditions() []api.Condition {
+	denied := s.Denied()
+	if len(denied) == 0 {
+		return nil
+	}
+	_, _, nodes := s.cfg.Source.AssignedObjects()
+	for _, n := range nodes {
+		if n.Spec.Role == swarm.NodeRoleManager && n.ProtocolVersion() < deniedVersion {
+			return nil
+		}
+	}
+	return problem.Conditions(problem.FirewallDenies, denied...)
 }
 
 // DataPathDroppedBy names the rule of the host that drops VXLAN datagrams from other nodes, "" if there is none.

@@ -107,6 +107,22 @@ func TestHostRules(t *testing.T) {
 	}
 }
 
+func TestDeniedTrafficIsReportedOnlyToCurrentManagers(t *testing.T) {
+	for _, row := range []struct {
+		role          swarm.NodeRole
+		version, want int
+	}{{swarm.NodeRoleManager, 5, 0}, {swarm.NodeRoleWorker, 5, 1}, {swarm.NodeRoleManager, 6, 1}} {
+		b := newBed(t)
+		b.hostRules.denied = []string{"packets for published port 443/tcp are dropped"}
+		other := &api.Node{}
+		other.Spec.Role, other.Description = row.role, api.WithVersion(other.Description, row.version)
+		b.nodes = []*api.Node{other}
+		if got := messagesOf(t, problem.FirewallDenies, b.DeniedConditions()); len(got) != row.want {
+			t.Errorf("with a %s of version %d, the notices are %q", row.role, row.version, got)
+		}
+	}
+}
+
 // TestHostRulesAreWatched: a change by another program triggers a step.
 func TestHostRulesAreWatched(t *testing.T) {
 	b := newBed(t)

@@ -68,6 +68,7 @@ func dropsByDefault(w *world) {
 		w.Errorf("%d requests pass a rule that denies them", n)
 	}
 	w.namesRule(h, "8224 drop")
+	w.awaitProblem("firewall-denies")
 	iptables("-D FORWARD 1")
 	iptables("-F FORWARD") // as a reload does
 	w.answered(ask, []lab.Host{h}, 8224, 3, "node", []string{"h2"})

@@ -122,6 +122,9 @@ var (
 	DataPathBroken = define("data-path-broken", KindNode, Error, "Node {node} cannot reach other nodes", runDatapath)
 	FirewallBlocks = define("firewall-blocks", KindNode, Error, "Node {node} has a firewall that blocks traffic",
 		"Allow this traffic in the firewall. Run netctl drift on that node to see the rules.")
+	FirewallDenies = define("firewall-denies", KindNode, Notice,
+		"Node {node} has a firewall rule that blocks container traffic",
+		"If the rule is intentional, no action is required. Otherwise, remove it from the node's firewall.")
 	DirectReturnFailed = define("direct-return-failed", KindNode, Error,
 		"Node {node} cannot use direct server return", runDatapath)
 	NetworkSetupFailed = define("network-setup-failed", KindNode, Error, "Node {node} cannot configure its network",
