@@ -203,7 +203,7 @@ func (o *Operator) RemoveService(ctx context.Context, name string) error {
 }
 
 // errNotKnownYet is a service that a manager has not heard of.
-var errNotKnownYet = errors.New("this manager does not know the service yet")
+var errNotKnownYet = errors.New("this manager has not applied the change yet")
 
 // gone says whether a service that a manager does not know is really gone: a
 // manager may not have heard of it yet, nor a new leader have read all of its own

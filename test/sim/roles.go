@@ -308,6 +308,22 @@ func (c *Cluster) newest(ctx context.Context) (*store.View, error) {
 	return managerView(leader), nil
 }
 
+// newestOn is newest, and also waits until a manager has that state. A follower serves reads from its own store, so it
+// could otherwise respond with 404 for a node that has just joined.
+func (c *Cluster) newestOn(ctx context.Context, h *Host) (*store.View, error) {
+	v, err := c.newest(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if m := managerOf(h); m != nil {
+		m.AwaitLatest(ctx)
+	}
+	if managerView(h).Index() < v.Index() {
+		return nil, errNotKnownYet
+	}
+	return v, nil
+}
+
 // regroup makes all hosts nodes again, as many of them managers as there were, and removes the
 // nodes that no host is any more.
 func (s *Script) regroup(ctx context.Context) error {
@@ -335,7 +351,7 @@ func (s *Script) belong(ctx context.Context, h *Host) error {
 
 // evenOut promotes and demotes until there are as many managers as there were.
 func (s *Script) evenOut(ctx context.Context, at *Host) error {
-	v, err := s.c.newest(ctx)
+	v, err := s.c.newestOn(ctx, at)
 	if err != nil {
 		return err
 	}
@@ -363,7 +379,7 @@ func (s *Script) evenOut(ctx context.Context, at *Host) error {
 
 // forgetNodes removes the nodes that no host is any more.
 func (s *Script) forgetNodes(ctx context.Context, at *Host) error {
-	v, err := s.c.newest(ctx)
+	v, err := s.c.newestOn(ctx, at)
 	if err != nil {
 		return err
 	}
