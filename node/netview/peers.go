@@ -28,6 +28,9 @@ const (
 	forwarded = "relayed"
 	// peerTimeout bounds how long a view waits for one other node.
 	peerTimeout = 3 * time.Second
+	// probeTimeout bounds a forwarded connectivity test, live trace or URL trace. On a broken path, the other node
+	// waits for several timeouts of its own before it can name the fault.
+	probeTimeout = time.Minute
 	// gatherTimeout bounds how long a view of the whole cluster waits for all other nodes.
 	gatherTimeout = 2 * time.Second
 	// peersAtOnce bounds the number of nodes that one view queries.
@@ -88,9 +91,13 @@ func (s *Sources) relay(w http.ResponseWriter, r *http.Request, node string) err
 	if s.Peers == nil {
 		return api.Errorf(api.Unavailable, "this node cannot query node %s", s.node(node))
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), 2*peerTimeout)
+	timeout, query := 2*peerTimeout, r.URL.Query()
+	if query.Has("test") || query.Has("live") || query.Has("url") {
+		timeout = probeTimeout
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), timeout)
 	defer cancel()
-	body, err := s.Peers.Open(ctx, node, r.URL.Path, forwardedQuery(r.URL.Query()))
+	body, err := s.Peers.Open(ctx, node, r.URL.Path, forwardedQuery(query))
 	if err != nil {
 		return err
 	}
