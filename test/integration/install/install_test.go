@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"shoal/test/framework/labtest"
 	"shoal/test/framework/servers"
@@ -80,7 +81,13 @@ func failedJoinLeavesNoNode(o operator, packages string) {
 	host := o.Hosts[3]
 	o.on(o.Hosts[1], "ufw allow from "+host+" to any port 2377 proto tcp")
 	o.on(host, "mkdir -p /snap/bin && ln -s /usr/bin/snap /snap/bin/docker")
-	o.on(host, "systemd-run apt-get -o 'DPkg::Pre-Invoke::=sleep 8' -y remove wireguard-go")
+	// This apt holds its lock until the installer's apt has failed to take the lock.
+	const hold = "touch /run/apt-locked; until grep -qs Could.not.get.lock /var/cache/shoal/log; do sleep 0.5; done"
+	o.on(host, "systemd-run apt-get -o 'DPkg::Pre-Invoke::="+hold+"' -y remove wireguard-go")
+	labtest.Eventually(o.t, time.Minute, "apt's lock", func() error {
+		_, err := o.Run(o.t.Context(), host, "test -e /run/apt-locked")
+		return err
+	})
 	o.fails(fmt.Sprintf("install --join --managers 4 --packages %s root@%s", packages, host),
 		"(?s)apt's lock.*Docker snap.*leaves the cluster again.*does not reach server2")
 	o.succeeds("node ls --format {{.Availability}},{{.ManagerStatus}}", `^(Active,(Leader|Reachable)\n){3}$`)
