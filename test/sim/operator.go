@@ -202,7 +202,7 @@ func (o *Operator) RemoveService(ctx context.Context, name string) error {
 	return nil
 }
 
-// errNotKnownYet is a service that a manager has not heard of.
+// errNotKnownYet means that a manager lags behind the leader.
 var errNotKnownYet = errors.New("this manager has not applied the change yet")
 
 // gone says whether a service that a manager does not know is really gone: a
