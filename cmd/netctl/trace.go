@@ -90,16 +90,19 @@ It is 2 if the trace could not run, and 125 for invalid options.`,
 	return cmd
 }
 
+// traceArgs fails with usageError, because the default exit code would mean that the packet is not delivered.
 func traceArgs(cmd *cobra.Command, args []string) error {
-	if len(args) != 1 {
-		return cli.ExactArgs(2)(cmd, args)
+	var err error
+	switch {
+	case len(args) != 1:
+		err = cli.ExactArgs(2)(cmd, args)
+	case !strings.Contains(args[0], "://"):
+		err = errors.New("specify FROM and TO, or a URL such as https://" + args[0])
+	case cmd.Flags().Changed("live") || cmd.Flags().Changed("protocol"):
+		err = errors.New("--live and --protocol do not apply to a URL: remove them, or send a request with curl")
 	}
-	if !strings.Contains(args[0], "://") {
-		return cli.StatusError{StatusCode: usageError,
-			Status: "specify FROM and TO, or a URL such as https://" + args[0]}
-	}
-	if cmd.Flags().Changed("live") || cmd.Flags().Changed("protocol") {
-		return errors.New("--live and --protocol do not apply to a URL: remove them, or send a request with curl")
+	if err != nil {
+		return cli.StatusError{Cause: err, StatusCode: usageError}
 	}
 	return nil
 }

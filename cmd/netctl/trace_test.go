@@ -67,3 +67,19 @@ func TestTraceExitCodes(t *testing.T) {
 		t.Errorf("without a daemon: %v", err)
 	}
 }
+
+func TestTraceUsageErrorsDifferFromUndeliveredPackets(t *testing.T) {
+	for line, want := range map[string]string{
+		"trace":                                  "requires 2 arguments",
+		"trace a b c":                            "requires 2 arguments",
+		"trace shop.test":                        "https://shop.test",
+		"trace --live https://shop.test":         "do not apply to a URL",
+		"trace --protocol udp https://shop.test": "do not apply to a URL",
+		"trace --lvie a b":                       "unknown flag",
+	} {
+		_, err := new(daemon).netctl(t, strings.Fields(line)...)
+		if err == nil || exitCode(err) != usageError || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %#v, want exit code %d and %q", line, err, usageError, want)
+		}
+	}
+}
