@@ -35,12 +35,14 @@ func TestRelayWaitsForRequestsThatProbeTheNetwork(t *testing.T) {
 		{"/shoal/trace?from=host&to=web&live=1", 2*peerTimeout + followTimeout, true},
 		{"/shoal/trace?url=https://shop.test", lookupTimeout + 2*peerTimeout, true},
 	} {
-		synctest.Test(t, func(t *testing.T) {
-			s := &Sources{Peers: slowPeer{delay: row.delay}}
-			request := httptest.NewRequestWithContext(t.Context(), http.MethodGet, row.target, nil)
-			if err := s.relay(httptest.NewRecorder(), request, "n2"); (err == nil) != row.succeeds {
-				t.Errorf("%s with a response after %s: %v", row.target, row.delay, err)
-			}
+		t.Run(row.target+" "+row.delay.String(), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := &Sources{Peers: slowPeer{delay: row.delay}}
+				request := httptest.NewRequestWithContext(t.Context(), http.MethodGet, row.target, nil)
+				if err := s.relay(httptest.NewRecorder(), request, "n2"); (err == nil) != row.succeeds {
+					t.Errorf("%s with a response after %s: %v", row.target, row.delay, err)
+				}
+			})
 		})
 	}
 }
