@@ -70,6 +70,9 @@ func ParseFlags(config *lab.Config, all []Measurement) (selected []Measurement, 
 
 // WithLab creates a lab, calls use, and removes the lab even if use fails or ctx ends.
 func WithLab(ctx context.Context, config lab.Config, use func(*lab.Lab) error) (err error) {
+	if err := warnIfBusy(); err != nil {
+		return fmt.Errorf("measure the load of the machine: %w", err)
+	}
 	l, err := lab.New(config)
 	if err != nil {
 		return err
