@@ -67,8 +67,7 @@ func (d *Daemon) currentCapabilities() api.Capabilities {
 	}
 	repairs, _ := r.syncer.Repairs()
 	if count, _ := netview.RecentRepairs(repairs, time.Now()); count > 0 {
-		can.Conditions = append(can.Conditions, api.Condition{Code: problem.NetworkRepaired,
-			Message: "the node reverted changes that another process made in the last ten minutes"})
+		can.Conditions = append(can.Conditions, r.syncer.RepairCondition())
 	}
 	can.Conditions = append(can.Conditions, r.syncer.DeniedConditions()...)
 	return can

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"shoal/control/api"
+	"shoal/control/api/problem"
 	"shoal/dataplane/lb"
 	"shoal/node/plan"
 	"shoal/overlay/vxlan"
@@ -35,13 +36,20 @@ type Repair struct {
 	Change string
 }
 
-const repairsKept = 256
+const (
+	repairsKept = 256
+	// examplePeriod limits how often RepairCondition changes, because each change is a write to the Raft log.
+	examplePeriod = time.Minute
+)
 
 // repairs keeps the last repairsKept repairs, and counts all of them.
 type repairs struct {
 	mu    sync.Mutex
 	last  []Repair // oldest first
 	total map[Part]uint64
+	// example is the first repair of the latest examplePeriod. Later repairs often only follow from the first repair,
+	// such as the routes of a re-created link.
+	example Repair
 }
 
 func (r *repairs) note(part Part, namespace, change string) {
@@ -54,7 +62,11 @@ func (r *repairs) note(part Part, namespace, change string) {
 	if len(r.last) == repairsKept {
 		r.last = slices.Delete(r.last, 0, 1)
 	}
-	r.last = append(r.last, Repair{time.Now(), part, namespace, change})
+	repair := Repair{time.Now(), part, namespace, change}
+	r.last = append(r.last, repair)
+	if repair.At.Sub(r.example.At) >= examplePeriod {
+		r.example = repair
+	}
 }
 
 func (r *repairs) count(part Part) uint64 {
@@ -74,6 +86,18 @@ func (s *Syncer) Repairs() ([]Repair, map[Part]uint64) {
 		total[part] = n
 	}
 	return last, total
+}
+
+// RepairCondition returns the notice for a node with recent repairs. It names one of the repairs.
+func (s *Syncer) RepairCondition() api.Condition {
+	s.repairs.mu.Lock()
+	defer s.repairs.mu.Unlock()
+	change := s.repairs.example.Change
+	if namespace := s.repairs.example.Namespace; namespace != "" {
+		change = namespace + ": " + change
+	}
+	return api.Condition{Code: problem.NetworkRepaired, Object: "network",
+		Message: "the node reverted changes that another process made in the last ten minutes, for example: " + change}
 }
 
 // recordRepairs returns a context under which the drivers record their changes as repairs, if repair is set.

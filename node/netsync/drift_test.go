@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"shoal/control/api"
@@ -131,4 +132,31 @@ func TestDriftIsUnavailableBeforeTheFirstStep(t *testing.T) {
 	if got, err := b.Drift(t.Context()); api.KindOf(err) != api.Unavailable {
 		t.Errorf("got %q, %v", got, err)
 	}
+}
+
+func TestRepairConditionNamesOneRepairPerPeriod(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var s Syncer
+		s.repairs.note(PartOverlay, "", "add the link")
+		first := s.RepairCondition()
+		if !strings.HasSuffix(first.Message, "example: add the link") {
+			t.Errorf("the notice does not name the repair: %q", first.Message)
+		}
+		time.Sleep(examplePeriod - time.Second)
+		for range repairsKept {
+			s.repairs.note(PartOverlay, "", "add a route")
+		}
+		if got := s.RepairCondition(); got != first {
+			t.Errorf("the notice changed within one period: %q", got.Message)
+		}
+		time.Sleep(time.Second)
+		s.repairs.note(PartBalancer, "/run/netns/web", "add the backend")
+		next := s.RepairCondition()
+		if !strings.HasSuffix(next.Message, "/run/netns/web: add the backend") {
+			t.Errorf("the notice does not name the repair of the next period: %q", next.Message)
+		}
+		if next.Object == "" || next.Object != first.Object {
+			t.Errorf("the problem's ID would change: its objects are %q and %q", first.Object, next.Object)
+		}
+	})
 }

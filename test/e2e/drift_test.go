@@ -115,6 +115,7 @@ func trample(w *world) {
 		}
 		w.Logf("%s: all works again %s after the damage", damage.name, time.Since(began).Round(time.Millisecond))
 	}
+	w.expectMessage(victim, "in the last ten minutes, for example: ")
 }
 
 // prelude are the functions of damaging scripts: links lists links by how their
