@@ -27,6 +27,11 @@ type order struct {
 	alone bool
 }
 
+// dismisses reports whether the order can end a host's role as a manager, or prevent its promotion.
+func (o order) dismisses() bool {
+	return slices.Contains([]string{"demote", "rm", "rm --force", "leave", "leave --force"}, o.name)
+}
+
 var allOrders = []order{
 	{"promote", isNode,
 		func(ctx context.Context, o *orders, h *Host) error { return o.setRole(ctx, h, swarm.NodeRoleManager) }, false},
@@ -64,21 +69,23 @@ type orders struct {
 
 	mu   sync.Mutex
 	busy map[*Host]bool // something is done to the host's daemon
-	// managers are the hosts that are managers and were not told to be none, which dismissed counts.
-	managers  map[*Host]bool
-	dismissed map[*Host]int
-	leaving   int                     // hosts that leave by force just now
-	away      map[*Host]time.Duration // how long a host stays away that dies now
+	// managers are the hosts that certainly remain managers.
+	managers map[*Host]bool
+	// dismissals counts the started orders that can end a host's role, and dismissed counts those that have finished.
+	dismissals, dismissed map[*Host]int
+	leaving               int                     // hosts that leave by force just now
+	away                  map[*Host]time.Duration // how long a host stays away that dies now
 }
 
 // anyOrder gives orders as fast as a script can type them, and then wants a majority that can write.
 func anyOrder(ctx context.Context, s *Script) (func(context.Context) error, error) {
 	o := &orders{
-		s:         s,
-		busy:      map[*Host]bool{},
-		managers:  map[*Host]bool{},
-		dismissed: map[*Host]int{},
-		away:      map[*Host]time.Duration{},
+		s:          s,
+		busy:       map[*Host]bool{},
+		managers:   map[*Host]bool{},
+		dismissals: map[*Host]int{},
+		dismissed:  map[*Host]int{},
+		away:       map[*Host]time.Duration{},
 	}
 	for _, h := range s.c.Managers() {
 		o.managers[h] = true
@@ -141,15 +148,14 @@ func (o *orders) take(h *Host, order order) bool {
 		o.busy[h] = true
 		o.away[h] = time.Duration(o.s.rng.IntN(2)*o.s.rng.IntN(3000)) * time.Millisecond
 	}
-	switch order.name {
-	case "demote", "leave", "leave --force":
-		o.dismissed[h]++
-		if order.name != "leave" { // which managers refuse
-			delete(o.managers, h)
-		}
-		if order.name == "leave --force" {
-			o.leaving++
-		}
+	if order.dismisses() {
+		o.dismissals[h]++
+	}
+	if order.name == "demote" || order.name == "leave --force" { // the other dismissals are rejected for a manager
+		delete(o.managers, h)
+	}
+	if order.name == "leave --force" {
+		o.leaving++
 	}
 	return true
 }
@@ -164,8 +170,12 @@ func (o *orders) done(h *Host, order order, err error, dismissed int) {
 	if order.name == "leave --force" {
 		o.leaving--
 	}
+	if order.dismisses() {
+		o.dismissed[h]++
+	}
+	// A promotion also succeeds while its host is leaving or being removed, so no dismissal may overlap it.
 	made := order.name == "promote" || order.name == "join as a manager"
-	if made && err == nil && o.dismissed[h] == dismissed && managerOf(h) != nil {
+	if made && err == nil && o.dismissals[h] == dismissed && managerOf(h) != nil {
 		o.managers[h] = true
 	}
 }
