@@ -87,6 +87,19 @@ func TestNetwork(t *testing.T) {
 	}
 }
 
+// A host would keep sending to the bridge's old MAC address until its neighbor entry expires.
+func TestBridgeKeepsItsMACAddress(t *testing.T) {
+	out, err := newLab(t).LANCommand(t.Context(), "sh", "-ec", `ip -brief link show br0
+		ip link add lowest address 02:00:00:00:00:00 master br0 type veth
+		ip -brief link show br0`).CombinedOutput()
+	if err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	if strings.Contains(string(out), "02:00:00:00:00:00") {
+		t.Errorf("the bridge took the address of its new port:\n%s", out)
+	}
+}
+
 func TestSecondLabIsRefused(t *testing.T) {
 	l := newLab(t)
 	if err := l.Up(t.Context()); err == nil || !strings.Contains(err.Error(), "exists already") {

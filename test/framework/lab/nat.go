@@ -125,8 +125,6 @@ func (l *Lab) makeHomes(ctx context.Context) error {
 	lan := "ip -n " + l.lan()
 	lines := []string{
 		fmt.Sprintf("%s addr add %s/24 dev br0", lan, l.address(gateway)),
-		// A bridge without its own MAC address changes the address with its ports.
-		lan + " link set br0 address 02:00:00:00:00:fd",
 		"ip netns exec " + l.lan() + " sysctl -w net.ipv4.ip_forward=0",
 		Host{Namespace: l.lan()}.nft(fmt.Sprintf(internetRules, l.subnet)),
 	}

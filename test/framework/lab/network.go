@@ -43,7 +43,8 @@ func (l *Lab) makeNetwork(ctx context.Context) error {
 	err := script(ctx,
 		"ip netns add "+lan,
 		"ip -n "+lan+" link set lo up",
-		"ip -n "+lan+" link add br0 type bridge",
+		// Tests use the bridge as a router. Without its own MAC address, the address changes with the ports.
+		"ip -n "+lan+" link add br0 address 02:00:00:00:00:fd type bridge",
 		"ip -n "+lan+" link set br0 up",
 	)
 	if err != nil {

@@ -178,7 +178,9 @@ func (n node) wire() {
 	n.must(errors.Join(netns.Create(n.lan), netns.Create(n.h2)))
 	n.sh("", "ip link add up0 type veth peer name h1 netns %s", n.lan)
 	n.sh(n.h2, "ip link add up0 type veth peer name h2 netns %s", n.lan)
-	n.sh(n.lan, `ip link add br0 type bridge; for l in h1 h2; do ip link set $l master br0 up; done
+	// Without its own MAC address, the bridge would change the router's address when a test adds or removes a port.
+	n.sh(n.lan, `ip link add br0 address 02:00:00:00:00:fd type bridge
+		for l in h1 h2; do ip link set $l master br0 up; done
 		ip link set lo up; ip link set br0 up
 		ip addr add 192.0.2.9/24 dev br0; ip addr add 2001:db8::9/64 dev br0 nodad
 		ip route add local 198.18.0.0/15 dev lo; ip route add local 2001:db8:1::/48 dev lo
