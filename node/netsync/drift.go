@@ -97,7 +97,8 @@ func (s *Syncer) RepairCondition() api.Condition {
 		change = namespace + ": " + change
 	}
 	return api.Condition{Code: problem.NetworkRepaired, Object: "network",
-		Message: "the node reverted changes that another process made in the last ten minutes, for example: " + change}
+		Message: "the node reverted changes that another process made in the last ten minutes. " +
+			"One of the repairs was: " + change}
 }
 
 // recordRepairs returns a context under which the drivers record their changes as repairs, if repair is set.

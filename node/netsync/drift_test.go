@@ -139,7 +139,7 @@ func TestRepairConditionNamesOneRepairPerPeriod(t *testing.T) {
 		var s Syncer
 		s.repairs.note(PartOverlay, "", "add the link")
 		first := s.RepairCondition()
-		if !strings.HasSuffix(first.Message, "example: add the link") {
+		if !strings.HasSuffix(first.Message, "was: add the link") {
 			t.Errorf("the notice does not name the repair: %q", first.Message)
 		}
 		time.Sleep(examplePeriod - time.Second)

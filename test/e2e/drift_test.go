@@ -115,7 +115,7 @@ func trample(w *world) {
 		}
 		w.Logf("%s: all works again %s after the damage", damage.name, time.Since(began).Round(time.Millisecond))
 	}
-	w.expectMessage(victim, "in the last ten minutes, for example: ")
+	w.expectMessage(victim, "One of the repairs was: ")
 }
 
 // prelude are the functions of damaging scripts: links lists links by how their
