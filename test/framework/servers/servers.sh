@@ -62,6 +62,8 @@ create_disk() {
 		chown -R --reference="$home" "$home/.ssh"
 	done
 	sed -i /pam_motd/d etc/pam.d/sshd
+	# A container sees the CPU, memory and disk usage of the host, so other tests would make its node busy.
+	[ "$BACKEND" = vm ] || echo 'SHOALD_OPTS="--busy-at=off"' >etc/default/shoald
 	for unit in "${masked[@]}"; do ln -sf /dev/null "etc/systemd/system/$unit"; done
 	# The gateway does not exist, so no packet leaves the subnet even if the host forwards packets.
 	cat >etc/systemd/system/eth0.service <<-END

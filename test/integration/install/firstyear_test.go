@@ -38,6 +38,14 @@ func (o operator) rebuild(hosts ...string) {
 	}
 }
 
+// ignoresLoadOfHost fails if other tests on this machine could change a node's status or the placement of tasks.
+func (o operator) ignoresLoadOfHost() {
+	o.t.Helper()
+	for _, host := range o.Hosts {
+		o.on(host, "! systemd-detect-virt --container || ps -ww -o args= -C shoald | grep -e ' run .*--busy-at=off'")
+	}
+}
+
 // TestLabFirstYear replaces, reboots, removes and restores servers, each with one command of the manual.
 func TestLabFirstYear(t *testing.T) {
 	o := newOperator(t, "10.94.63", 3)
@@ -60,6 +68,8 @@ func TestLabFirstYear(t *testing.T) {
 	o.succeeds(install+" --replace root@"+o.Hosts[0], "Nodes: 3, managers: 3")
 	o.succeeds(roles, threeManagers)
 	o.succeeds("node inspect --format {{.Spec.Labels}} server1", `^map\[rack:a\]`)
+
+	o.ignoresLoadOfHost()
 
 	o.succeeds("node reboot", `(?s)(rebooting.*healthy.*){3}`)
 	o.succeeds(roles, threeManagers)
