@@ -10,12 +10,14 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 )
 
 // event is a line of go test -json.
 type event struct {
 	Action, Package, Test, Output string
-	Key, Value                    string // of an attribute
+	Key, Value                    string  // of an attribute
+	Elapsed                       float64 // in seconds
 }
 
 // testID identifies a test, or a package if the name is empty.
@@ -43,6 +45,8 @@ type collector struct {
 	shown, other strings.Builder
 	attributes   []string
 	sawEvent     bool
+	// longest is the longest run of a package that passed.
+	longest time.Duration
 }
 
 func newCollector() *collector {
@@ -85,6 +89,8 @@ func (c *collector) add(e event) {
 	case "pass":
 		if e.Test != "" {
 			c.passed++
+		} else {
+			c.longest = max(c.longest, time.Duration(e.Elapsed)*time.Second)
 		}
 		delete(c.running, id)
 	case "skip":
@@ -105,16 +111,27 @@ func (c *collector) add(e event) {
 func (c *collector) fail(id testID) {
 	unfinished := slices.SortedFunc(maps.Keys(c.running), func(x, y testID) int { return cmp.Compare(y.name, x.name) })
 	unfinished = slices.DeleteFunc(unfinished, func(other testID) bool { return id.name != "" || !id.contains(other) })
-	for _, each := range append(unfinished, id) {
+	failed := append(unfinished, id)
+	// go test attributes a crash to whichever test printed last, or to the package.
+	var cause string
+	for _, each := range failed {
+		if i := slices.IndexFunc(c.running[each], crashMessage.MatchString); i >= 0 {
+			cause = "    " + strings.TrimSpace(c.running[each][i]) + "\n"
+		}
+	}
+	for _, each := range failed {
 		output := strings.Join(c.running[each], "")
 		c.shown.WriteString(output)
-		c.messages[each] = lastMessage(output)
+		c.messages[each] = lastMessage(output) + cause
 		delete(c.running, each)
 		if !slices.ContainsFunc(c.failed, each.contains) { // the innermost failure is the most precise
 			c.failed = append(c.failed, each)
 		}
 	}
 }
+
+// crashMessage matches the line that says why a test binary ended early. A timeout is also a panic.
+var crashMessage = regexp.MustCompile(`^(panic|fatal error|signal): `)
 
 // testMessage matches a message from a test file, with up to ten continuation lines.
 var testMessage = regexp.MustCompile(`(?m)^    \w+_test\.go:\d+: .*\n(?:        .*\n){0,10}`)
@@ -143,7 +160,7 @@ func missingFeature(output []string) string {
 // result returns the result of a step whose command ended with err.
 func (c *collector) result(s Step, err error) Result {
 	r := Result{Suite: s.Suite, Step: s.Name, Passed: c.passed, Cached: c.cached, Skips: c.skips}
-	r.Attributes = c.attributes
+	r.Attributes, r.LongestPackage = c.attributes, c.longest
 	for _, id := range c.failed {
 		repeat := s.Command
 		if s.Repeat != nil {

@@ -5,6 +5,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 )
 
 // goTest describes a run of go test.
@@ -22,6 +23,9 @@ type goTest struct {
 
 // lessGC saves the compiler and the unit tests about a fifth of their CPU time.
 const lessGC = "GOGC=400"
+
+// packageTimeout ends a test that hangs. go test applies it to the sum of a package's tests.
+const packageTimeout = 15 * time.Minute
 
 func (g goTest) only(pattern string) goTest {
 	g.Run = pattern
@@ -48,7 +52,7 @@ func (g goTest) step(name string) Step {
 	if strings.Contains(g.Flags, "-tags lab") || strings.Contains(g.Flags, "-race") {
 		testGC, compilerGC = "", "-toolexec 'env "+lessGC+"'"
 	}
-	command := []string{env, testGC, "go test -json -vet=off -timeout 15m", g.Flags, compilerGC}
+	command := []string{env, testGC, "go test -json -vet=off -timeout", packageTimeout.String(), g.Flags, compilerGC}
 	// The property tests read their seed before the cache records which variables a test reads.
 	if !g.Cached || os.Getenv("RAPID_SEED") != "" {
 		command = append(command, "-count=1")
@@ -69,6 +73,20 @@ func (g goTest) step(name string) Step {
 			return words(env, "go test -count=1", g.Flags, "-run", quote(testPattern(test)), relative(pkg))
 		},
 	}
+}
+
+// separately returns a command that runs go test once for each test, so that they do not share packageTimeout.
+func (g goTest) separately(tests []string) string {
+	var commands []string
+	for _, test := range tests {
+		commands = append(commands, g.only(testPattern(test)).step("").Command)
+	}
+	return inSequence(commands)
+}
+
+// inSequence returns a shell command that runs all commands, and then fails if any of them failed.
+func inSequence(commands []string) string {
+	return "status=0; " + strings.Join(commands, " || status=1; ") + " || status=1; exit $status"
 }
 
 // words joins the parts of a command that are not empty.

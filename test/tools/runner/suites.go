@@ -244,12 +244,16 @@ func integrationSteps() (steps []Step, err error) {
 		if len(tests) == 0 || slices.Contains(ownSuite, dir) {
 			continue
 		}
-		step := labTest(dir).with(fixedSeed).only(anyOf(tests)).step(p.dir()).when(onLabTests(p.dir()))
+		all := labTest(dir).with(fixedSeed)
+		step := all.only(anyOf(tests)).step(p.dir()).when(onLabTests(p.dir()))
 		if lightPackages.MatchString(dir) {
 			step = light(step)
 		}
 		switch dir {
 		case "./test/integration/install":
+			// Each test takes minutes. They remain one step, because their servers share the host's limits, such as
+			// fs.inotify.max_user_instances.
+			step.Command = all.separately(tests)
 			step = step.needs("run cli servers project", "build builder")
 		case "./test/integration/standbyfaults":
 			step = step.needs("run standby", "build")

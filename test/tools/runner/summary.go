@@ -23,6 +23,8 @@ type Result struct {
 	// Output explains the failures.
 	Output  string
 	Elapsed time.Duration
+	// LongestPackage is the longest run of a package that passed, without the time to compile it.
+	LongestPackage time.Duration
 	// CPU is the CPU time of the step's command and of the processes that were waited for. It omits the containers of
 	// a lab, and the daemons that outlive their parent.
 	CPU time.Duration
@@ -93,6 +95,12 @@ func summarize(w io.Writer, results []Result, leftovers []string, elapsed time.D
 	}
 	if len(features) > 0 {
 		fmt.Fprintln(w, "Skipped tests need:", strings.Join(features, ", "))
+	}
+	for _, r := range results {
+		if r.LongestPackage > packageTimeout*2/3 {
+			fmt.Fprintf(w, "Warning: %s %s took %s of its timeout of %s: split the step in test/tools/runner\n",
+				r.Suite, r.Step, r.LongestPackage, packageTimeout)
+		}
 	}
 	for _, process := range leftovers {
 		fmt.Fprintln(w, "FAIL: a test left a process behind, which was killed:", process)

@@ -134,6 +134,5 @@ func (m machine) command(events bool) string {
 	if m.env != "" {
 		vm += " --env " + m.env
 	}
-	guest := "status=0; " + strings.Join(script, " || status=1; ") + " || status=1; exit $status"
-	return words(words(build...), "&&", vm, "-- sh -c", quote(guest))
+	return words(words(build...), "&&", vm, "-- sh -c", quote(inSequence(script)))
 }
