@@ -38,7 +38,7 @@ func (o operator) rebuild(hosts ...string) {
 	}
 }
 
-// ignoresLoadOfHost fails if other tests on this machine could change a node's status or the placement of tasks.
+// ignoresLoadOfHost checks that daemons in containers run with --busy-at=off, so other tests cannot make them busy.
 func (o operator) ignoresLoadOfHost() {
 	o.t.Helper()
 	for _, host := range o.Hosts {

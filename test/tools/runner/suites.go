@@ -251,8 +251,8 @@ func integrationSteps() (steps []Step, err error) {
 		}
 		switch dir {
 		case "./test/integration/install":
-			// Each test takes minutes. They remain one step, because their servers share the host's limits, such as
-			// fs.inotify.max_user_instances.
+			// Each test takes minutes. The tests run in sequence, because their servers share the host's limits, such
+			// as fs.inotify.max_user_instances.
 			step.Command = all.separately(tests)
 			step = step.needs("run cli servers project", "build builder")
 		case "./test/integration/standbyfaults":
