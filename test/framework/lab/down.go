@@ -170,7 +170,7 @@ func removeCgroups(namespace string) error {
 			}
 			return nil
 		})
-		errs = append(errs, err)
+		errs = append(errs, err, reportCPU(top))
 		for _, dir := range slices.Backward(dirs) {
 			if err := os.Remove(dir); err != nil && !errors.Is(err, os.ErrNotExist) {
 				errs = append(errs, fmt.Errorf("remove a cgroup: %w", err))
@@ -178,6 +178,28 @@ func removeCgroups(namespace string) error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// reportCPU appends the CPU time of a cgroup to the file SHOAL_TEST_CPU, from which the test runner adds it to the
+// step. The runner ignores the cpu.stat of cgroup v1.
+func reportCPU(cgroup string) error {
+	path := os.Getenv("SHOAL_TEST_CPU")
+	stat, err := os.ReadFile(filepath.Join(cgroup, "cpu.stat"))
+	if path == "" || errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("read the CPU time of the containers: %w", err)
+	}
+	file, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND, 0)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil // the lab has outlived the step that started it
+	}
+	if err != nil {
+		return fmt.Errorf("report the CPU time of the containers: %w", err)
+	}
+	_, err = file.Write(stat)
+	return errors.Join(err, file.Close())
 }
 
 // Leftovers lists everything on the machine that belongs to the lab: namespaces, links, mounts, processes, cgroups

@@ -160,6 +160,8 @@ power_off() {
 
 # All mounts are in the namespaces of the servers, and end with their processes.
 down() {
+	# The test runner adds this CPU time to the step.
+	[ ! -d "$cgroup" ] || [ ! -e "${SHOAL_TEST_CPU:-}" ] || cat "$cgroup/cpu.stat" >>"$SHOAL_TEST_CPU"
 	remove_cgroup "$cgroup"
 	for link in /sys/class/net/"$NAME"*; do remove_link "${link##*/}"; done
 	rm -rf "$DIR"

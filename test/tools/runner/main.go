@@ -44,10 +44,12 @@ func run(ctx context.Context, args []string) (passed bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	if err := errors.Join(os.MkdirAll(workDir, 0o755), prepare(ctx, steps)); err != nil {
+	prepared, err := prepare(ctx, steps)
+	if err := errors.Join(err, os.MkdirAll(workDir, 0o755)); err != nil {
 		return false, err
 	}
-	results := runSteps(ctx, steps, cpus)
+	fmt.Print(prepared.progress())
+	results := append([]Result{prepared}, runSteps(ctx, steps, cpus)...)
 	if ctx.Err() != nil {
 		fmt.Println("interrupted: waiting for the tests to clean up")
 	}

@@ -101,14 +101,12 @@ func (s Step) execute(ctx context.Context, priorities *backgroundGroups) (cpu ti
 	// The kernel may share the CPUs between sessions, so only a session of its own can have a lower priority.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
-	if err := cmd.Start(); err != nil {
-		return 0, err
-	}
-	if s.Nice > 0 {
-		if err := priorities.lower(cmd.Process.Pid, s.Nice); err != nil {
+	return runMeasured(cmd, func(pid int) {
+		if s.Nice == 0 {
+			return
+		}
+		if err := priorities.lower(pid, s.Nice); err != nil {
 			fmt.Printf("failed to lower the priority of %s: %v\n", s.Name, err)
 		}
-	}
-	err = cmd.Wait()
-	return cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime(), err
+	})
 }

@@ -25,8 +25,7 @@ type Result struct {
 	Elapsed time.Duration
 	// LongestPackage is the longest run of a package that passed, without the time to compile it.
 	LongestPackage time.Duration
-	// CPU is the CPU time of the step's command and of the processes that were waited for. It omits the containers of
-	// a lab, and the daemons that outlive their parent.
+	// CPU is the CPU time of the step's processes and containers.
 	CPU time.Duration
 }
 
@@ -112,6 +111,7 @@ func summarize(w io.Writer, results []Result, leftovers []string, elapsed time.D
 	if len(total.Failures) > 0 || len(leftovers) > 0 || total.Passed == 0 {
 		status = "FAIL"
 	}
-	fmt.Fprintf(w, "%s: %s in %s\n", status, strings.TrimSpace(total.counts()), elapsed.Round(time.Second))
+	fmt.Fprintf(w, "%s: %s in %s, %.0f s CPU\n", status, strings.TrimSpace(total.counts()), elapsed.Round(time.Second),
+		total.CPU.Seconds())
 	return status == "PASS"
 }
