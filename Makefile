@@ -97,6 +97,9 @@ $(GOLANGCI): test/lint/tools/go.mod test/lint/tools/go.sum
 	@touch $@
 
 # The runner installs and builds what its suites need.
+prebuild-%:
+	go run ./test/tools/prebuild $*
+
 lint: ## run golangci-lint and the project's own rules
 	$(RUNNER) lint rules
 

@@ -1,6 +1,8 @@
 package labtest
 
 import (
+	"context"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -29,16 +31,13 @@ var Releases = []Release{
 // raises the cluster's protocol version, which an upgrade from the newest release may not do.
 func PreviousProtocol() Release { return Releases[api.ProtocolVersion-2] }
 
-// Daemon builds the release's shoald. It fetches the commit if the clone does not have it. All clones share one
-// directory for the source, because Go's build cache applies only to the same path.
-func (r Release) Daemon(t testing.TB) string {
-	t.Helper()
-	cache, err := os.UserCacheDir()
-	if err != nil {
-		t.Fatal(err)
-	}
-	source := filepath.Join(cache, "shoal", "releases", r.Commit)
-	script := `set -eu
+// buildScript builds a program of a release, unless it exists. Its arguments are the commit, the directory for the
+// source, and the program. It fetches the commit if the clone does not have it.
+const buildScript = `set -eu
+mkdir -p "$(dirname "$2")"
+exec 9>"$2.lock"
+flock 9
+[ ! -e "$2/bin/$3" ] || exit 0
 git cat-file -e "$1^{commit}" 2>/dev/null || git fetch --quiet --unshallow
 if [ ! -e "$2/go.mod" ]; then
 	mkdir -p "$2.new"
@@ -46,9 +45,36 @@ if [ ! -e "$2/go.mod" ]; then
 	mv "$2.new" "$2"
 fi
 cd "$2"
-GOGC=400 CGO_ENABLED=0 go build -buildvcs=false -ldflags "-s -w -X main.version=0.1.0" -o bin/shoald ./cmd/shoald`
-	if out, err := exec.Command("sh", "-c", script, "build", r.Commit, source).CombinedOutput(); err != nil {
-		t.Fatalf("build shoald of %s: %v\n%s", r.Commit, err, out)
+GOGC=400 CGO_ENABLED=0 go build -buildvcs=false -ldflags "-s -w -X main.version=0.1.0" -o "bin/$3.new" "./cmd/$3"
+mv "bin/$3.new" "bin/$3"`
+
+// Build returns the path of a program of the release, such as shoald or netctl, and builds it the first time. The path
+// is SOURCE/bin/PROGRAM, in a directory that all clones share.
+func (r Release) Build(ctx context.Context, program string) (string, error) {
+	cache, err := os.UserCacheDir()
+	if err != nil {
+		return "", fmt.Errorf("find the cache: %w", err)
 	}
-	return filepath.Join(source, "bin", "shoald")
+	source := filepath.Join(cache, "shoal", "releases", r.Commit)
+	out, err := exec.CommandContext(ctx, "sh", "-c", buildScript, "build", r.Commit, source, program).CombinedOutput()
+	if err != nil {
+		return "", fmt.Errorf("build %s of %s: %w\n%s", program, r.Commit, err, out)
+	}
+	return filepath.Join(source, "bin", program), nil
+}
+
+// Program is like Build, but fails the test on an error.
+func (r Release) Program(t testing.TB, program string) string {
+	t.Helper()
+	path, err := r.Build(t.Context(), program)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+// Daemon returns the path of the release's shoald.
+func (r Release) Daemon(t testing.TB) string {
+	t.Helper()
+	return r.Program(t, "shoald")
 }

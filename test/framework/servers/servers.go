@@ -62,10 +62,18 @@ type Group struct {
 	name, image string
 }
 
-// New validates the configuration. It changes nothing.
-func New(cfg Config) (*Group, error) {
+func (cfg Config) withDefaults() Config {
 	cfg.Suite = cmp.Or(cfg.Suite, "bookworm")
 	cfg.Backend = cmp.Or(cfg.Backend, os.Getenv("SHOAL_SERVERS"), "container")
+	return cfg
+}
+
+// image returns the directory with the root file system of the servers.
+func (cfg Config) image() (string, error) { return cachePath(cfg.Suite+"-"+cfg.Backend, imageScript) }
+
+// New validates the configuration. It changes nothing.
+func New(cfg Config) (*Group, error) {
+	cfg = cfg.withDefaults()
 	network, err := netip.ParseAddr(cfg.Subnet + ".0")
 	switch {
 	case err != nil || !network.Is4() || !network.IsPrivate():
@@ -77,7 +85,7 @@ func New(cfg Config) (*Group, error) {
 	case cfg.Backend != "container" && cfg.Backend != "vm":
 		return nil, fmt.Errorf("unknown backend %q: use container or vm", cfg.Backend)
 	}
-	image, err := cachePath(cfg.Suite+"-"+cfg.Backend, imageScript)
+	image, err := cfg.image()
 	if err != nil {
 		return nil, err
 	}
@@ -99,15 +107,20 @@ func cachePath(name, script string) (string, error) {
 	return filepath.Join(cache, "shoal", "downloads", "servers", fmt.Sprintf("%s-%x", name, sum[:6])), nil
 }
 
-// BuildImage builds the root file system of the servers, unless it is cached.
-func (g *Group) BuildImage(ctx context.Context) error {
-	return run("build the server image", bash(ctx, imageScript, g.image, g.cfg.Suite, g.cfg.Backend))
+// BuildImage builds the root file system for the suite and backend of a configuration, unless it is cached.
+func BuildImage(ctx context.Context, cfg Config) error {
+	cfg = cfg.withDefaults()
+	image, err := cfg.image()
+	if err != nil {
+		return err
+	}
+	return run("build the server image", bash(ctx, imageScript, image, cfg.Suite, cfg.Backend))
 }
 
 // Up replaces any earlier servers of the subnet, and waits until the new servers have booted. They outlive this
 // process. Call Down also if Up fails.
 func (g *Group) Up(ctx context.Context) error {
-	if err := errors.Join(g.Down(ctx), g.BuildImage(ctx)); err != nil {
+	if err := errors.Join(g.Down(ctx), BuildImage(ctx, g.cfg)); err != nil {
 		return err
 	}
 	if err := run("create the servers", g.script(ctx, "up")); err != nil {

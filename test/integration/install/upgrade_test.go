@@ -23,7 +23,10 @@ func (o operator) hasUpgraded() bool {
 }
 
 func TestLabUpgradeAndRollBack(t *testing.T) {
-	old := servers.ReleasedPackage(t, labtest.PreviousProtocol())
+	old, err := servers.ReleasedPackage(t.Context(), labtest.PreviousProtocol())
+	if err != nil {
+		t.Fatal(err)
+	}
 	current, broken := servers.CurrentPackage(t), servers.BrokenPackage(t)
 	from := func(path string) string { return " --packages " + filepath.Dir(path) }
 	o := newOperator(t, "10.94.62", 4)

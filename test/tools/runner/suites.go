@@ -38,7 +38,8 @@ var suites = []Suite{
 	{"unit", "go test ./...", 1, Needs{Packages: "run cli"}, unitSteps},
 	{"race", "the race detector on the concurrent packages and on a cluster", 2, Needs{Packages: "run cli race"},
 		raceSteps},
-	{"upgrade", "rolling upgrades under load from each released version", 2, needsLab, fixed(upgradeStep())},
+	{"upgrade", "rolling upgrades under load from each released version", 2, Needs{"run", "build prebuild-releases"},
+		fixed(upgradeStep())},
 	{"e2e", "clusters that serve traffic while their components fail", 2, Needs{"run bench migration", "build"},
 		e2eSteps},
 	{"sim", "many nodes in one process, with faults", 1, Needs{}, fixed(simStep())},
@@ -254,13 +255,15 @@ func integrationSteps() (steps []Step, err error) {
 			// Each test takes minutes. The tests run in sequence, because their servers share the host's limits, such
 			// as fs.inotify.max_user_instances.
 			step.Command = all.separately(tests)
-			step = step.needs("run cli servers project", "build builder")
+			step = step.needs("run cli servers project", "build builder prebuild-bookworm prebuild-package")
+		case "./test/integration/packages":
+			step = step.needs("run cli servers", "build prebuild-trixie")
 		case "./test/integration/standbyfaults":
 			step = step.needs("run standby", "build")
 		case "./test/integration/patroni":
 			step = step.needs("run patroni", "build")
 		case "./test/integration/tutorial":
-			step = step.needs("run servers tutorial", "build builder")
+			step = step.needs("run servers tutorial", "build builder prebuild-bookworm")
 		}
 		steps = append(steps, step)
 	}

@@ -39,8 +39,6 @@ func run(ctx context.Context, cfg servers.Config, command string) error {
 		return nil
 	case "down":
 		return group.Down(ctx)
-	case "image":
-		return group.BuildImage(ctx)
 	}
-	return errors.New("usage: servers [FLAGS] up|down|image")
+	return errors.New("usage: servers [FLAGS] up|down")
 }
