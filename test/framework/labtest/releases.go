@@ -25,6 +25,7 @@ var Releases = []Release{
 	{"b7263ec97a15d19244530c3f4af603f1707e626a", true},
 	{"e6b314537b0b829e05b421b2b7258b78f2549ae9", true},
 	{"b5380046565b8fafe665a210e2f6957819e7be2a", true},
+	{"6cd925d86e019307e87372fc4da40ea445ba65a5", true},
 }
 
 // PreviousProtocol returns the release of the protocol version before api.ProtocolVersion. An upgrade from that release
