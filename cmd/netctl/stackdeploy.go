@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -44,7 +45,11 @@ validates the whole deployment before anything changes. The command also
 updates the network policy labels of the stack's existing networks.
 
 Without --compose-file, the command finds the files as Compose does. In project
-mode, it waits for the services, and prints their URLs or the cause of a failure.`
+mode, it waits for the services, and prints their URLs or the cause of a failure.
+
+With --compose-file, and without --project, --allow-upload, --build and
+--no-build, a mount or build that project mode cannot deploy is handled as it is
+outside project mode, with a warning.`
 	deploy.Example = `  # Preview the changes, then deploy and wait for the services to converge
   netctl stack deploy --dry-run -c compose.yaml shop
   netctl stack deploy --detach=false -c compose.yaml shop
@@ -95,6 +100,8 @@ func (d *stackDeployer) load(ctx context.Context) (_ *stackfile.Stack, err error
 	if err != nil {
 		return nil, err
 	}
+	d.from.Implicit = d.flags.Changed("compose-file") &&
+		!slices.ContainsFunc([]string{"project", "allow-upload", "build", "no-build"}, d.flags.Changed)
 	logrus.SetFormatter(plainWarnings{})
 	return stackfile.Load(ctx, *d.from)
 }
@@ -105,12 +112,13 @@ func (d *stackDeployer) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := d.planMounts(ctx, s); err != nil {
-		return err
-	}
 	if err := d.planBuilds(ctx, s); err != nil {
 		return err
 	}
+	if err := d.planMounts(ctx, s); err != nil {
+		return err
+	}
+	d.from.Project = s.InProject()
 	if err := s.Check(ctx, docker.Client(), untimedClient(docker), d.options.Prune); err != nil {
 		printNotes(docker, s.Notes)
 		return err

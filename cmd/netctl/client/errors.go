@@ -70,6 +70,12 @@ func IsOutOfSequence(err error) bool {
 	return err != nil && strings.Contains(err.Error(), "update out of sequence")
 }
 
+// IsPullDenied reports whether a registry has denied access to a repository. Docker responds with status 404, as for a
+// missing tag, so only the text identifies this error.
+func IsPullDenied(err error) bool {
+	return err != nil && strings.Contains(err.Error(), "pull access denied for ")
+}
+
 // WithoutDockerPrefix removes the words that Docker's client puts before a daemon's message.
 func WithoutDockerPrefix(text string) string {
 	return strings.ReplaceAll(text, "Error response from daemon: ", "")

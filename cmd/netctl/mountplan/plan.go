@@ -94,8 +94,9 @@ type Cluster struct {
 	Unreachable []string
 }
 
-// Plan returns the decisions by Path. Each problem prevents the deployment.
-func Plan(sources []Source, c Cluster) (decisions map[string]Decision, problems []string) {
+// Plan returns the decisions by Path, and the reasons why some of them cannot be deployed.
+func Plan(sources []Source, c Cluster) (decisions map[string]Decision, problems map[string]error) {
+	problems = map[string]error{}
 	p := planner{c, slices.Clone(sources), map[string]Decision{}}
 	// A directory is decided before the paths inside it.
 	slices.SortStableFunc(p.sources, func(a, b Source) int { return cmp.Compare(len(a.Local), len(b.Local)) })
@@ -108,7 +109,7 @@ func Plan(sources []Source, c Cluster) (decisions map[string]Decision, problems 
 			problem = "is not a Linux path on this machine: specify the absolute path on the nodes"
 		}
 		if problem != "" {
-			problems = append(problems, Display(s.Path)+" "+problem)
+			problems[s.Path] = fmt.Errorf("%s %s", Display(s.Path), problem)
 		}
 		p.decisions[s.Path] = d
 	}
@@ -122,7 +123,7 @@ type planner struct {
 }
 
 func (p planner) decide(s Source) (d Decision, problem string) {
-	previous, outer := p.stored(s.Path), p.enclosing(s.Path)
+	previous, outer := p.Stored(s.Path), p.enclosing(s.Path)
 	kind := cmp.Or(s.Override, previous.Kind)
 	switch {
 	case kind != "":
@@ -161,13 +162,13 @@ func (d Decision) holds(kind Kind) bool {
 	return d.Source != "" && (d.Kind == kind || d.Uploaded && kind != Host)
 }
 
-// stored returns the decision that the running services or the remaining volumes show for a path.
-func (p planner) stored(source string) Decision {
-	if d, has := p.Previous[source]; has {
+// Stored returns the decision that the running services or the remaining volumes show for a path.
+func (c Cluster) Stored(source string) Decision {
+	if d, has := c.Previous[source]; has {
 		return d
 	}
 	for _, d := range []Decision{{Data, source, false}, {Files, source, true}} {
-		if name, _ := d.Volume(p.Stack, source); slices.Contains(p.Volumes, name) {
+		if name, _ := d.Volume(c.Stack, source); slices.Contains(c.Volumes, name) {
 			return d
 		}
 	}
@@ -178,7 +179,7 @@ func (p planner) stored(source string) Decision {
 func (p planner) enclosing(inner string) Decision {
 	for dir := inner; dir != path.Dir(dir) && dir != "~" && path.Base(dir) != ".."; {
 		dir = path.Dir(dir)
-		d := cmp.Or(p.decisions[dir], p.stored(dir))
+		d := cmp.Or(p.decisions[dir], p.Stored(dir))
 		if rest, _ := Inside(dir, inner); d.Kind == Host {
 			d.Source = path.Join(d.Source, rest)
 		}

@@ -26,7 +26,7 @@ const archiveBytesMax = 16 << 20
 
 // fileMount is a mount whose source is uploaded.
 type fileMount struct {
-	// Service is the name of the service in the swarm. Target is the path in the container.
+	// Service is the name of the service in the swarm. Target is the clean path in the container.
 	Service, Target string
 	// Source is the local file or directory, and must not be a link. Exclude lists paths relative to Source.
 	Source  string
@@ -41,15 +41,18 @@ type fileMount struct {
 // The managers compare the content, and store other content as a new version with a random ID.
 type archive struct {
 	fileMount
-	data []byte
+	data    []byte
+	warning string
 	// id identifies the version with this content. It is empty until the managers have seen the content.
 	id string
 }
 
-// attachFiles packs a local source, and replaces the service's mount at the target with it. Call it before Check. The
-// service gets a secret reference that api.FileRef.ArchiveTarget recognizes, and a mount only if f names a volume.
-func (s *Stack) attachFiles(f fileMount) error {
-	f.Target = path.Clean(f.Target)
+func (f fileMount) secretName() string {
+	return fmt.Sprintf("%.45s-files-%.6x", f.Service, sha256.Sum256([]byte(f.Service+f.Target)))
+}
+
+// packFiles adds the archive of a local source to the stack.
+func (s *Stack) packFiles(f fileMount) error {
 	a := &archive{fileMount: f}
 	entries, err := filearchive.Collect(f.Source, f.Exclude)
 	if err == nil {
@@ -73,29 +76,36 @@ func (s *Stack) attachFiles(f fileMount) error {
 	case !entries[0].Mode.IsDir():
 		a.Subpath = cmp.Or(f.Subpath, filepath.Base(f.Source))
 	}
-	name := fmt.Sprintf("%.45s-files-%.6x", f.Service, sha256.Sum256([]byte(f.Service+f.Target)))
-	s.archives[name] = a
-	s.warnAboutLineEnds(f.Source, entries)
-	s.amendments[f.Service] = append(s.amendments[f.Service], func(spec *swarm.ServiceSpec) {
-		c := spec.TaskTemplate.ContainerSpec
-		c.Secrets = append(c.Secrets, &swarm.SecretReference{SecretID: cmp.Or(a.id, name), SecretName: name,
-			File: &swarm.SecretReferenceFileTarget{Name: api.ArchivePrefix + f.Target, UID: "0", GID: "0",
-				Mode: 0o444}})
-		a.replaceMount(c, s.name)
-	})
+	a.warning, s.archives[f.secretName()] = lineEndsWarning(f.Source, entries), a
 	return nil
 }
 
-// warnAboutLineEnds names the first script whose interpreter Linux would not find, with a misleading error.
-func (s *Stack) warnAboutLineEnds(source string, entries []filearchive.Entry) {
+// attachFiles replaces a service's mount with an archive from packFiles. Call it before Check. The service gets a
+// secret reference that api.FileRef.ArchiveTarget recognizes, and a mount only if the archive names a volume.
+func (s *Stack) attachFiles(name string) {
+	a := s.archives[name]
+	if a.warning != "" {
+		s.Notes = append(s.Notes, a.warning)
+	}
+	s.amendments[a.Service] = append(s.amendments[a.Service], func(spec *swarm.ServiceSpec) {
+		c := spec.TaskTemplate.ContainerSpec
+		c.Secrets = append(c.Secrets, &swarm.SecretReference{SecretID: cmp.Or(a.id, name), SecretName: name,
+			File: &swarm.SecretReferenceFileTarget{Name: api.ArchivePrefix + a.Target, UID: "0", GID: "0",
+				Mode: 0o444}})
+		a.replaceMount(c, s.name)
+	})
+}
+
+// lineEndsWarning names the first script whose interpreter Linux would not find, with a misleading error.
+func lineEndsWarning(source string, entries []filearchive.Entry) string {
 	for _, e := range entries {
 		line, _, _ := bytes.Cut(e.Data, []byte("\n"))
 		if bytes.HasPrefix(line, []byte("#!")) && bytes.HasSuffix(line, []byte("\r")) {
-			s.Notes = append(s.Notes, fmt.Sprintf("warning: the script %q has Windows line endings (CRLF), so Linux "+
-				"cannot run it: save it with LF", filepath.Join(source, e.Path)))
-			return
+			return fmt.Sprintf("warning: the script %q has Windows line endings (CRLF), so Linux cannot run it: save "+
+				"it with LF", filepath.Join(source, e.Path))
 		}
 	}
+	return ""
 }
 
 func (f fileMount) replaceMount(c *swarm.ContainerSpec, stack string) {

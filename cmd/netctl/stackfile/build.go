@@ -52,7 +52,13 @@ func (s *Stack) checkBuilder(ctx context.Context, c dockerclient.APIClient, o Bu
 		return nil
 	}
 	// Cancelling an unknown build has no effect, and has the same requirements as a build.
-	switch _, err := c.BuildCancel(ctx, "", dockerclient.BuildCancelOptions{}); {
+	_, err := c.BuildCancel(ctx, "", dockerclient.BuildCancelOptions{})
+	if previewOnly := errdefs.IsPermissionDenied(err) && o.DryRun; err != nil && !previewOnly {
+		pending = slices.DeleteFunc(pending, func(b *build) bool { return s.skipBuild(b, err) })
+	}
+	switch {
+	case len(pending) == 0:
+		return nil
 	case errdefs.IsPermissionDenied(err) && o.DryRun:
 		s.Notes = append(s.Notes, "the deployment requires the admin role, because it builds images")
 	case errdefs.IsPermissionDenied(err):
@@ -70,7 +76,8 @@ func (s *Stack) checkBuilder(ctx context.Context, c dockerclient.APIClient, o Bu
 		return err
 	}
 	for _, b := range pending {
-		if err := s.selectPlatform(b, architecture(info.Info.Architecture), nodes.Items); err != nil {
+		if err := s.selectPlatform(b, architecture(info.Info.Architecture), nodes.Items); err != nil &&
+			!s.skipBuild(b, err) {
 			return fmt.Errorf("service %s: %w", b.service, err)
 		}
 	}
@@ -127,10 +134,14 @@ func (s *Stack) Build(ctx context.Context, c dockerclient.APIClient, o BuildOpti
 			b.image, b.hash = same.image, same.hash
 			continue
 		}
-		done[key] = b
 		if err := b.run(ctx, c, o); err != nil {
-			return &rejection{"the build of service " + b.service + " failed", []string{err.Error()}}
+			if b.missing || ctx.Err() != nil || !s.skipBuild(b, err) {
+				return &rejection{"the build of service " + b.service + " failed", []string{err.Error()}}
+			}
+			fmt.Fprintln(o.Warnings, s.Notes[len(s.Notes)-1]) // the caller has printed the earlier notes
+			continue
 		}
+		done[key] = b
 		result, err := client.ImageReplicate.Call(ctx, *s.daemon, url.Values{"image": {b.image}})
 		switch {
 		case err != nil:

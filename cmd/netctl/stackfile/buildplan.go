@@ -39,6 +39,9 @@ type build struct {
 	// image is empty if the service uses the named image. It has no digest while the build is pending.
 	image     string
 	platforms []swarm.Platform
+	// optional is set if the service may use alias when the build is not possible. missing is set if that image does
+	// not exist.
+	optional, missing bool
 }
 
 func (b *build) pending() bool { return b.image != "" && !strings.Contains(b.image, "@") }
@@ -75,7 +78,9 @@ func (s *service) addBuild() {
 func (s *Stack) useBuild(spec *swarm.ServiceSpec) {
 	task := &spec.TaskTemplate
 	i := slices.IndexFunc(s.builds, func(b *build) bool { return b.service == spec.Name })
-	if i < 0 {
+	if i >= 0 && s.builds[i].image == "" {
+		task.ContainerSpec.Image, spec.Labels[convert.LabelImage] = s.builds[i].alias, s.builds[i].alias
+	} else if i < 0 {
 		i = slices.IndexFunc(s.builds, func(b *build) bool {
 			return apispec.Tagged(b.alias) == apispec.Tagged(task.ContainerSpec.Image)
 		})
@@ -113,7 +118,7 @@ func builtVersionOf(spec *swarm.ServiceSpec) (v builtVersion) {
 	return v
 }
 
-// PlanBuilds decides which images Build must build, and changes nothing. It must run before Check.
+// PlanBuilds decides which images Build must build, and changes nothing. It must run before PlanMounts.
 func (s *Stack) PlanBuilds(ctx context.Context, c client.APIClient, o BuildOptions) error {
 	if o.Always && !s.projectMode {
 		return errors.New("--build requires project mode: use docker compose build, or a new stack with --project")
@@ -130,12 +135,12 @@ func (s *Stack) PlanBuilds(ctx context.Context, c client.APIClient, o BuildOptio
 		if i := slices.IndexFunc(running, func(r swarm.Service) bool { return r.Spec.Name == b.service }); i >= 0 {
 			have = running[i]
 		}
-		note, err := b.plan(ctx, c, o, have)
-		if err != nil {
-			return fmt.Errorf("service %s: %w", b.service, err)
-		}
+		note, err := b.plan(ctx, c, o, have, s.implicit)
 		if note != "" {
 			s.Notes = append(s.Notes, "service "+b.service+": "+note)
+		}
+		if err != nil && !s.skipBuild(b, err) {
+			return fmt.Errorf("service %s: %w", b.service, err)
 		}
 	}
 	if err := s.checkBuilder(ctx, c, o); err != nil {
@@ -147,14 +152,15 @@ func (s *Stack) PlanBuilds(ctx context.Context, c client.APIClient, o BuildOptio
 	return nil
 }
 
-// buildsOutside returns the contexts and Dockerfiles that Build would upload from outside the project.
+// buildsOutside returns the contexts and Dockerfiles that Build would upload from outside the project. It skips such a
+// build if it is optional.
 func (s *Stack) buildsOutside() (outside []string) {
 	checkout := mountplan.Open(s.projectDir)
 	for _, b := range s.pendingBuilds() {
 		for _, path := range []string{b.Context, b.Dockerfile} {
 			target, isOutside := checkout.Resolve(mountplan.Source{Local: path})
 			listed := slices.ContainsFunc(outside, func(dir string) bool { return mountplan.Contains(dir, target) })
-			if b.files != nil && isOutside && !listed {
+			if b.files != nil && b.pending() && isOutside && !s.skipBuild(b, outsideError(target)) && !listed {
 				outside = append(outside, target)
 			}
 		}
@@ -163,23 +169,33 @@ func (s *Stack) buildsOutside() (outside []string) {
 }
 
 // plan selects the named image, the image of an earlier deployment, or a new build.
-func (b *build) plan(ctx context.Context, c client.APIClient, o BuildOptions, have swarm.Service,
+func (b *build) plan(ctx context.Context, c client.APIClient, o BuildOptions, have swarm.Service, implicit bool,
 ) (note string, err error) {
 	current := builtVersionOf(&have.Spec)
-	prefersBuild := o.Always || b.pullPolicy == types.PullPolicyBuild || b.pullPolicy == types.PullPolicyNever ||
-		current.image != "" && b.pullPolicy != types.PullPolicyAlways
-	if b.named != "" && (o.Never || !prefersBuild) {
-		// A registry outage must not replace the image that a service already uses with a build.
-		if have.Spec.Labels[convert.LabelImage] != b.named {
-			err = findImage(ctx, c, o, b.named)
+	requested := b.pullPolicy == types.PullPolicyBuild || b.pullPolicy == types.PullPolicyNever
+	prefersBuild := o.Always || requested || current.image != "" && b.pullPolicy != types.PullPolicyAlways
+	prefersImage, keepsCurrent := o.Never || !prefersBuild, o.Never
+	if unbuilt := implicit && current.image == ""; unbuilt || b.named != "" && prefersImage {
+		found := b.lookUp(ctx, c, o, have)
+		// A script may load or push a named image after the deployment.
+		b.optional, b.missing = unbuilt && (b.named != "" || !found.missing), found.missing
+		switch {
+		case !prefersImage, b.named == "" && found.missing:
+		case found.err == nil, o.Never && current.image == "":
+			return "the image " + b.alias + " is used instead of a build: add --build to build it", nil
+		case found.missing:
+			note = fmt.Sprintf("the image %s was not found: %v", b.named, found.err)
+		case current.image == "":
+			return fmt.Sprintf("the image %s is used, although it could not be checked: add --build to build it "+
+				"instead: %v", b.alias, found.err), nil
+		default:
+			keepsCurrent = true
+			note = fmt.Sprintf("the current image is kept, because %s could not be checked: add --build to build "+
+				"it instead: %v", b.named, found.err)
 		}
-		if err == nil || o.Never && current.image == "" {
-			return "the image " + b.named + " is used instead of a build: add --build to build it", nil
-		}
-		note = fmt.Sprintf("the image %s is not used, because it is unavailable: %v", b.named, err)
 	}
 	b.platforms = current.platforms
-	if o.Never {
+	if keepsCurrent {
 		if current.image == "" {
 			return "", errors.New("no image has been built yet: omit --no-build, or set the key image")
 		}
@@ -202,17 +218,6 @@ func (b *build) plan(ctx context.Context, c client.APIClient, o BuildOptions, ha
 	}
 	b.image = b.repository + ":" + b.hash
 	return note, nil
-}
-
-func findImage(ctx context.Context, c client.APIClient, o BuildOptions, image string) (err error) {
-	var options client.DistributionInspectOptions
-	if o.RegistryAuth != nil {
-		if options.EncodedRegistryAuth, err = o.RegistryAuth(image); err != nil {
-			return err
-		}
-	}
-	_, err = c.DistributionInspect(ctx, apispec.Tagged(image), options)
-	return err
 }
 
 // read lists and hashes the files.

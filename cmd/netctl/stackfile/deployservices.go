@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli/compose/convert"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
@@ -81,7 +82,14 @@ func (d deployment) putServices(ctx context.Context) error {
 			fmt.Fprintln(d.Progress, "Creating service", name)
 		}
 		change, err := d.changeOf(ctx, id, specs[key], networks)
-		send := func() error { return failure(exists, "service", name, d.target.putService(ctx, change)) }
+		send := func() error {
+			err := d.target.putService(ctx, change)
+			// If the look-up of PlanBuilds has found different images on the nodes, the manager rejects the name once.
+			if errdefs.IsConflict(err) && len(d.builds) > 0 && d.ResolveImage == ResolveNever {
+				err = d.target.putService(ctx, change)
+			}
+			return failure(exists, "service", name, err)
+		}
 		return send, failure(exists, "service", name, err)
 	})
 }

@@ -21,9 +21,8 @@ func (f files) fallBack(cause error) (*Stack, error) {
 	if notOld != nil {
 		return nil, cause
 	}
-	if f.Project {
-		return nil, fmt.Errorf("%w\nFix this error, or deploy a new stack with --project=false, which ignores it",
-			cause)
+	if f.Project && !f.Implicit {
+		return nil, legacyInProject(cause)
 	}
 	if lost := f.prescan.oldLoses; len(lost) > 0 {
 		return nil, fmt.Errorf(
@@ -31,6 +30,7 @@ func (f files) fallBack(cause error) (*Stack, error) {
 			cause, strings.Join(lost, "\n  "))
 	}
 	stack := newStack(f.Name)
+	stack.projectMode, stack.implicit, stack.parserErr = f.Project, f.Implicit, cause
 	stack.Config, stack.unsafe = old, f.prescan.unsafe
 	stack.Notes = []string{"the files were loaded with the legacy parser of docker stack deploy, because the Compose " +
 		"parser failed: " + cause.Error()}
@@ -39,6 +39,10 @@ func (f files) fallBack(cause error) (*Stack, error) {
 	}
 	stack.Notes = append(stack.Notes, f.prescan.notes...)
 	return stack, nil
+}
+
+func legacyInProject(cause error) error {
+	return fmt.Errorf("%w\nFix this error, or deploy a new stack with --project=false, which ignores it", cause)
 }
 
 // leftOut begins the note about a key that is not deployed.

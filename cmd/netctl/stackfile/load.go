@@ -37,6 +37,9 @@ type Source struct {
 	Profiles, EnvFiles []string
 	// Project selects project mode. See ProjectMode.
 	Project bool
+	// Implicit is set for a command line that predates project mode. Whatever project mode would reject is then
+	// deployed as it is outside project mode, unless that would hide existing data or replace a built image.
+	Implicit bool
 }
 
 func (s Source) readOne(name string) (raw []byte, err error) {
@@ -204,7 +207,7 @@ func untilDone[T any](ctx context.Context, work func() (T, error)) (T, error) {
 func (f files) translated(ctx context.Context) (_ *Stack, err error) {
 	defer explainPanic(&err)
 	stack := newStack(f.Name)
-	stack.projectMode = f.Project
+	stack.projectMode, stack.implicit = f.Project, f.Implicit
 	stack.Notes, stack.unsafe = f.prescan.notes, f.prescan.unsafe
 	if name := f.prescan.name; name != "" && name != f.Name && !strings.Contains(name, "$") {
 		stack.Notes = append(stack.Notes, fmt.Sprintf("name: the stack is deployed as %s, and the name %s in the "+

@@ -38,6 +38,10 @@ func ProjectMode(ctx context.Context, c dockerclient.APIClient, daemon client.Cl
 	if c := info.Info.Swarm.Cluster; c != nil && labels.Value(c.Spec.Labels, labels.DefaultProject) == "true" {
 		return true, nil
 	}
+	return hasProjectVolumes(ctx, daemon, stack)
+}
+
+func hasProjectVolumes(ctx context.Context, daemon client.Client, stack string) (bool, error) {
 	copies, err := client.VolumeCopies.Call(ctx, daemon, nil)
 	if client.StatusOf(err) != 0 { // an older cluster has no such volumes, and a deployer cannot use bind mounts
 		return false, nil

@@ -53,6 +53,8 @@ func (m plannedMount) isHostData() bool {
 		!strings.Contains(m.Source, "{{")
 }
 
+func (m plannedMount) isGlobal() bool { return strings.HasPrefix(m.service.Deploy.Mode, "global") }
+
 // describe adds a note for each decision.
 func (p *mountPlanner) describe() {
 	for _, s := range p.sources {
@@ -60,6 +62,10 @@ func (p *mountPlanner) describe() {
 		volume, subpath := d.Volume(p.name, s.Path)
 		text := "stored in volume " + path.Join(volume, subpath)
 		switch {
+		case p.fallbacks[s.Path] != nil:
+			p.Notes = append(p.Notes, fmt.Sprintf("warning: %s is not uploaded, and %s is mounted from the nodes "+
+				"instead: %v", mountplan.Display(s.Path), d.Source, p.fallbacks[s.Path]))
+			continue
 		case d.Kind == mountplan.Host:
 			text = "mounted from " + d.Source + " on the nodes, and not uploaded"
 		case volume == "":
@@ -153,8 +159,7 @@ func (p *mountPlanner) losableData(m plannedMount) string {
 	case m.Type == types.VolumeTypeVolume && m.Source == "":
 		return m.Target + " is an anonymous volume, so every new task starts without its data: name the volume to " +
 			"keep the data"
-	case strings.HasPrefix(deploy.Mode, "global"),
-		slices.ContainsFunc(deploy.Placement.Constraints, pinning.MatchString):
+	case m.isGlobal(), slices.ContainsFunc(deploy.Placement.Constraints, pinning.MatchString):
 	case m.relative != "" && m.Type == types.VolumeTypeVolume && deploy.Replicas != nil && *deploy.Replicas > 1:
 		return "replicas on different nodes write to separate copies of " + mountplan.Display(m.relative) +
 			": add :ro, or constrain the service to one node"

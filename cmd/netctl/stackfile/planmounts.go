@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net/http"
 	"os"
 	"path"
@@ -26,13 +27,16 @@ type mountPlanner struct {
 	*Stack
 	checkout mountplan.Checkout
 	cluster  mountplan.Cluster
-	// running contains the mounts of the running services.
-	running map[mountPoint]mount.Mount
+	// running contains the mounts of the services, which are read only if the files need them.
+	services []swarm.Service
+	running  map[mountPoint]mount.Mount
 	// nodes contains the responses about the paths in queried.
 	nodes     []api.NodePaths
 	queried   []string
 	sources   []mountplan.Source
 	decisions map[string]mountplan.Decision
+	// fallbacks contains the reasons why sources are mounted from the nodes, although no node has them.
+	fallbacks map[string]error
 }
 
 type mountPoint struct{ service, target string }
@@ -42,15 +46,18 @@ type mountPoint struct{ service, target string }
 // pasted file. Call PlanMounts once, before Check.
 func (s *Stack) PlanMounts(ctx context.Context, c dockerclient.APIClient, daemon client.Client,
 	confirm func(outside []string) error) error {
-	p := &mountPlanner{Stack: s, running: map[mountPoint]mount.Mount{},
+	p := &mountPlanner{Stack: s, running: map[mountPoint]mount.Mount{}, fallbacks: map[string]error{},
 		cluster: mountplan.Cluster{Stack: s.name, Previous: map[string]mountplan.Decision{}}}
 	if len(s.binds) > api.PathsMax {
 		return fmt.Errorf("the stack has more than %d relative mounts: split it into several stacks", api.PathsMax)
 	}
-	if len(p.mounts()) > 0 {
+	if len(p.mounts()) > 0 || s.parserErr != nil {
 		if err := p.readRunning(ctx, c); err != nil {
 			return err
 		}
+	}
+	if err := p.checkLegacy(ctx, daemon); err != nil {
+		return err
 	}
 	if err := p.readSources(ctx); err != nil {
 		return err
@@ -58,11 +65,16 @@ func (s *Stack) PlanMounts(ctx context.Context, c dockerclient.APIClient, daemon
 	if err := p.queryNodes(ctx, daemon); err != nil {
 		return err
 	}
-	var problems []string
-	if p.decisions, problems = mountplan.Plan(p.sources, p.cluster); len(problems) > 0 {
-		return &rejection{"some bind sources cannot be used", problems}
+	if err := p.decide(); err != nil {
+		return err
 	}
-	if err := p.apply(confirm); err != nil {
+	if err := p.leaveProjectMode(ctx, c, daemon); err != nil {
+		return err
+	}
+	if err := p.confirmUploads(confirm); err != nil {
+		return err
+	}
+	if err := p.apply(); err != nil {
 		return err
 	}
 	p.describe()
@@ -72,6 +84,7 @@ func (s *Stack) PlanMounts(ctx context.Context, c dockerclient.APIClient, daemon
 
 func (p *mountPlanner) readRunning(ctx context.Context, c dockerclient.APIClient) error {
 	services, err := listServices(ctx, c, p.name)
+	p.services = services
 	// A service that the files no longer contain can have outdated decisions, so the others overwrite them.
 	current := slices.DeleteFunc(slices.Clone(services), func(have swarm.Service) bool {
 		return !slices.ContainsFunc(p.binds, func(b relativeBind) bool { return b.service == have.Spec.Name })
@@ -185,38 +198,100 @@ func (p *mountPlanner) queryNodes(ctx context.Context, daemon client.Client) (er
 	return nil
 }
 
-// apply replaces the relative mounts, and stores the decisions in a label of their services.
-func (p *mountPlanner) apply(confirm func(outside []string) error) error {
-	var outside []string
-	resolved := map[string]string{}
+// decide sets the decisions, and packs the uploads. Each repetition has another source that has fallen back.
+func (p *mountPlanner) decide() error {
+	for {
+		var problems map[string]error
+		p.decisions, problems = mountplan.Plan(p.sources, p.cluster)
+		outside := map[string]error{}
+		for source, target := range p.uploadsOutside() {
+			outside[source] = outsideError(target)
+		}
+		if p.fallBack(problems) || p.fallBack(outside) {
+			continue
+		}
+		if len(problems) == 0 {
+			if problems = p.pack(); p.fallBack(problems) {
+				continue
+			}
+		}
+		if len(problems) == 0 {
+			return nil
+		}
+		r := &rejection{cause: "some bind sources cannot be used"}
+		for _, source := range sorted(problems) {
+			r.details = append(r.details, problems[source].Error())
+		}
+		return r
+	}
+}
+
+func outsideError(target string) error {
+	return fmt.Errorf("%s is outside the project: confirm its upload with --allow-upload", target)
+}
+
+// uploadsOutside returns the local paths of the uploads from outside the project, by source.
+func (p *mountPlanner) uploadsOutside() map[string]string {
+	outside := map[string]string{}
 	for _, s := range p.sources {
-		target, isOutside := p.checkout.Resolve(s)
-		resolved[s.Path] = target
-		if isOutside && p.decisions[s.Path].Kind == mountplan.Files {
-			outside = append(outside, target)
+		if target, isOutside := p.checkout.Resolve(s); isOutside && p.decisions[s.Path].Kind == mountplan.Files {
+			outside[s.Path] = target
 		}
 	}
-	for _, file := range p.contentFiles {
+	return outside
+}
+
+// pack reads the uploads, and returns the problems by source.
+func (p *mountPlanner) pack() map[string]error {
+	problems := map[string]error{}
+	clear(p.archives)
+	for _, b := range p.binds {
+		if p.decisions[b.Path].Kind != mountplan.Files {
+			continue
+		}
+		f := p.fileMount(b)
+		f.Source, _ = p.checkout.Resolve(b.Source)
+		f.Exclude = p.excluded(b)
+		if err := p.packFiles(f); err != nil {
+			problems[b.Path] = fmt.Errorf("service %s: %w. To mount an empty volume instead, set %s: data", b.service,
+				err, mountplan.Key)
+		}
+	}
+	return problems
+}
+
+// confirmUploads asks before anything from outside the project is sent.
+func (p *mountPlanner) confirmUploads(confirm func(outside []string) error) error {
+	outside := slices.Sorted(maps.Values(p.uploadsOutside()))
+	slices.Sort(p.contentFiles)
+	for _, file := range slices.Compact(p.contentFiles) {
 		target, isOutside := p.checkout.Resolve(mountplan.Source{Local: file})
-		if _, err := os.Stat(file); err == nil && isOutside && !slices.Contains(outside, target) { // it may be optional
+		switch _, err := os.Stat(file); {
+		case err != nil, !isOutside, slices.Contains(outside, target): // it may be optional
+		case p.implicit:
+			p.Notes = append(p.Notes, fmt.Sprintf("%q from outside the project is sent to the cluster", target))
+		default:
 			outside = append(outside, target)
 		}
 	}
-	if len(outside) > 0 {
-		if err := confirm(outside); err != nil {
-			return err
-		}
+	if len(outside) == 0 {
+		return nil
 	}
+	return confirm(outside)
+}
+
+// apply replaces the relative mounts, and stores the decisions in a label of their services.
+func (p *mountPlanner) apply() error {
 	stored := map[string]mapping{}
 	for _, b := range p.binds {
+		p.replace(b)
+		if p.isProvisional(b.Path) {
+			continue
+		}
 		if stored[b.service] == nil {
 			stored[b.service] = mapping{}
 		}
 		stored[b.service][b.Path] = p.decisions[b.Path]
-		if err := p.replace(b, resolved[b.Path]); err != nil {
-			return fmt.Errorf("service %s: %w. To mount an empty volume instead, set %s: data", b.service, err,
-				mountplan.Key)
-		}
 	}
 	for name, decisions := range stored {
 		text, err := json.Marshal(decisions)
@@ -230,13 +305,17 @@ func (p *mountPlanner) apply(confirm func(outside []string) error) error {
 	return nil
 }
 
-func (p *mountPlanner) replace(b relativeBind, local string) error {
-	d := p.decisions[b.Path]
-	f := fileMount{Service: b.service, Target: path.Clean(b.target), Source: local, ReadOnly: !b.Writable}
-	f.Volume, f.Subpath = d.Volume(p.name, b.Path)
+func (p *mountPlanner) fileMount(b relativeBind) fileMount {
+	f := fileMount{Service: b.service, Target: path.Clean(b.target), ReadOnly: !b.Writable}
+	f.Volume, f.Subpath = p.decisions[b.Path].Volume(p.name, b.Path)
+	return f
+}
+
+func (p *mountPlanner) replace(b relativeBind) {
+	d, f := p.decisions[b.Path], p.fileMount(b)
 	if d.Kind == mountplan.Files {
-		f.Exclude = p.excluded(b)
-		return p.attachFiles(f)
+		p.attachFiles(f.secretName())
+		return
 	}
 	p.amendments[b.service] = append(p.amendments[b.service], func(spec *swarm.ServiceSpec) {
 		c := spec.TaskTemplate.ContainerSpec
@@ -246,7 +325,6 @@ func (p *mountPlanner) replace(b relativeBind, local string) error {
 			c.Mounts[i].Source = d.Source
 		}
 	})
-	return nil
 }
 
 // excluded returns the parts of an uploaded directory that stay on the client: data directories, and directories such

@@ -26,8 +26,10 @@ type Stack struct {
 	// Notes tell the user what is done in another way than the files say.
 	Notes []string
 
-	name        string
-	projectMode bool
+	name                  string
+	projectMode, implicit bool
+	// parserErr is the error of the Compose parser, if the legacy parser has read the files instead.
+	parserErr error
 	// projectDir is empty unless the stack can have relative binds. A pasted stack must not read local files.
 	projectDir string
 	binds      []relativeBind
