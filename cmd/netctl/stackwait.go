@@ -54,6 +54,8 @@ func (d *stackDeployer) waits() bool {
 func (d *stackDeployer) await(ctx context.Context, ids []string) error {
 	w := verdict.Waiter{Cluster: d.docker.Client(), Daemon: daemonClient(d.docker), Stack: d.from.Name,
 		Lenient: !d.from.Project, Timeout: d.timeout, Progress: d.docker.Out(), Warnings: d.docker.Err()}
+	// Scripts that predate project mode rely on --detach=false to wait for any time.
+	w.Unlimited = !d.from.Project || d.from.Implicit && d.flags.Changed("detach") && d.timeout == 0
 	if d.quiet {
 		w.Progress = io.Discard
 	}
@@ -64,6 +66,9 @@ func (d *stackDeployer) await(ctx context.Context, ids []string) error {
 	err := w.Wait(ctx, ids)
 	if err != nil && ctx.Err() != nil {
 		return cli.StatusError{Status: err.Error(), StatusCode: exitInterrupted}
+	}
+	if err != nil && d.from.Implicit && !d.flags.Changed("detach") && !d.flags.Changed("timeout") {
+		return fmt.Errorf("%w\nTo exit without waiting for the services, add --detach", err)
 	}
 	return err
 }

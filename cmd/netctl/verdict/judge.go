@@ -21,14 +21,14 @@ const (
 	planningTime = 3 * time.Second
 )
 
-// limits contains how long a phase may last, in project mode and outside it. The limit of starting applies to the whole
-// deployment, and begins again whenever another task is ready.
-var limits = map[phase][2]time.Duration{
-	starting:      {15 * time.Minute, time.Hour},
-	blocked:       {5 * time.Minute, time.Hour},
-	unschedulable: {30 * time.Second, 5 * time.Minute},
-	crashing:      {time.Minute, 5 * time.Minute},
-	rejected:      {10 * time.Second, time.Minute},
+// limits contains how long a phase may last. The limit of starting applies to the whole deployment, and begins again
+// whenever another task is ready.
+var limits = map[phase]time.Duration{
+	starting:      15 * time.Minute,
+	blocked:       5 * time.Minute,
+	unschedulable: 30 * time.Second,
+	crashing:      time.Minute,
+	rejected:      10 * time.Second,
 }
 
 // observation is the result of one poll. The keys are the IDs of services and nodes.
@@ -54,8 +54,8 @@ type failureCount struct {
 
 // judge remembers what it needs of earlier observations, because the cluster keeps only a few ended tasks.
 type judge struct {
-	ids     []string
-	lenient bool
+	ids                []string
+	lenient, unlimited bool
 
 	// lastStarting is when a service was last starting. advanced is when mostReady last grew, or a job was running.
 	began, lastStarting, advanced time.Time
@@ -65,8 +65,8 @@ type judge struct {
 	failures                      map[string]failureCount
 }
 
-func newJudge(ids []string, lenient bool) *judge {
-	return &judge{ids: ids, lenient: lenient, services: map[string]timed[status]{},
+func newJudge(ids []string, lenient, unlimited bool) *judge {
+	return &judge{ids: ids, lenient: lenient, unlimited: unlimited, services: map[string]timed[status]{},
 		tasks: map[string]timed[swarm.TaskState]{}, failures: map[string]failureCount{}}
 }
 
@@ -102,10 +102,12 @@ func (j *judge) observe(o observation) (all, failures []status) {
 		}
 		all = append(all, st)
 	}
-	for _, st := range all {
-		if reason, over := j.overdue(o.now, o.services[st.id], st); over {
+	for i, st := range all {
+		if reason, over := j.overdue(o.now, o.services[st.id], st); over && j.endsWait(o.services[st.id], st) {
 			st.detail = reason + st.detail
 			failures = append(failures, st)
+		} else if over {
+			all[i].overdue = reason + st.detail
 		}
 	}
 	return all, failures
@@ -129,18 +131,18 @@ func (j *judge) update(id string, o observation) status {
 	return st
 }
 
-func (j *judge) limit(p phase) time.Duration {
-	if j.lenient {
-		return limits[p][1]
-	}
-	return limits[p][0]
+// endsWait reports whether an overdue service fails the deployment. Docker's client does not wait for a service whose
+// last update is complete, so no script expects an unlimited wait for it.
+func (j *judge) endsWait(s swarm.Service, st status) bool {
+	completed := s.UpdateStatus != nil && s.UpdateStatus.State == swarm.UpdateStateCompleted
+	return !j.unlimited || completed || st.phase == failed || st.phase == stopped
 }
 
-// overdue reports whether a service has failed the deployment, and returns a prefix for its detail.
+// overdue reports whether a service has failed or exceeded a limit, and returns a prefix for its detail.
 func (j *judge) overdue(now time.Time, s swarm.Service, st status) (string, bool) {
 	lasted := now.Sub(j.services[st.id].since)
 	// Another service that is still starting may be the database, or may free the resources, that this service needs.
-	expired := min(lasted, now.Sub(j.lastStarting)) >= j.limit(st.phase)
+	expired := min(lasted, now.Sub(j.lastStarting)) >= limits[st.phase]
 	switch {
 	case st.phase == ready:
 		return "", false
@@ -150,13 +152,13 @@ func (j *judge) overdue(now time.Time, s swarm.Service, st status) (string, bool
 		return "", true
 	case st.phase == stopped && lasted > restartDelay(s)+planningTime:
 		return "a task failed and is not restarted: ", true
-	case st.phase == rejected && st.failedAgain && lasted >= j.limit(rejected):
+	case st.phase == rejected && st.failedAgain && lasted >= limits[rejected]:
 		return "tasks cannot start: ", true
 	case st.phase == crashing && st.failedAgain && expired:
 		return "tasks keep failing: ", true
 	}
 	update := api.WithUpdateDefaults(s.Spec.UpdateConfig)
-	limit := j.limit(starting) + update.Delay + update.Monitor
+	limit := limits[starting] + update.Delay + update.Monitor
 	if c := s.Spec.TaskTemplate.ContainerSpec; c != nil && c.Healthcheck != nil {
 		limit += c.Healthcheck.StartPeriod
 	}

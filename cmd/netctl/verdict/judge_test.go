@@ -72,11 +72,11 @@ func job(s *scene) {
 
 func global(s *scene) { s.Spec.Mode.Global = &swarm.GlobalService{} }
 
-const forever = 9000
+const forever = 5100
 
 // play returns the second of the verdict, and "ok" or the cause.
-func play(lenient bool, scripts []script) string {
-	j := newJudge([]string{"app", "db"}[:len(scripts)], lenient)
+func play(lenient, unlimited bool, scripts []script) string {
+	j := newJudge([]string{"app", "db"}[:len(scripts)], lenient, unlimited)
 	for second := range forever {
 		o := observation{at(second), map[string]swarm.Service{}, map[string][]swarm.Task{},
 			map[string]swarm.Node{"down": {Status: swarm.NodeStatus{State: "down"}}}}
@@ -98,7 +98,7 @@ func TestVerdicts(t *testing.T) {
 	check := func(name, project, lenient string, scripts ...script) {
 		t.Helper()
 		for mode, want := range map[bool]string{false: project, true: lenient} {
-			if got := play(mode, scripts); !strings.HasPrefix(got, want) {
+			if got := play(mode, mode, scripts); !strings.HasPrefix(got, want) {
 				t.Errorf("%s, lenient=%t: got %q, want %q", name, mode, got, want)
 			}
 		}
@@ -109,15 +109,16 @@ func TestVerdicts(t *testing.T) {
 	check("unchanged", "0 ok", "0 ok", runs, done)
 	check("old failure", "0 ok", "0 ok", loops("failed", "", -50))
 	check("slow pull", "405 ok", "405 ok", slow)
-	check("missing image", "25 tasks cannot start: no image", "75 tasks", loops("rejected", "no image", forever), slow)
-	check("crash loop", "75 tasks keep failing: exit 1", "315 tasks", crashes, crashes)
-	check("unhealthy", "75 tasks keep failing: unhealthy", "315 tasks", loops("failed", "unhealthy", forever))
-	check("never healthy", "906 no progress", "3606 no progress", stays("starting", ""))
+	check("missing image", "25 tasks cannot start: no image", "no verdict",
+		loops("rejected", "no image", forever), slow)
+	check("crash loop", "75 tasks keep failing: exit 1", "no verdict", crashes, crashes)
+	check("unhealthy", "75 tasks keep failing: unhealthy", "no verdict", loops("failed", "unhealthy", forever))
+	check("never healthy", "906 no progress", "no verdict", stays("starting", ""))
 	check("late database", "440 ok", "435 ok", loops("failed", "", 430), slow)
 	check("late database in an update", "40 ok", "1 paused", with(loops("failed", "", 30), paused))
 	check("no restart", "9 a task failed", "9 a task failed", stays("failed", ""))
-	check("unschedulable", "30 no suitable", "300 no suitable", stays("pending", "no suitable node"))
-	check("lost volume", "30 volume", "300 volume", stays("pending", "volume a is on node h2, which is down: start it"))
+	check("unschedulable", "30 no suitable", "no verdict", stays("pending", "no suitable node"))
+	check("lost volume", "30 volume", "no verdict", stays("pending", "volume a is on node h2, which is down: start it"))
 	check("updating", "20 ok", "20 ok", with(runs, changes(20, update("updating", ""), update("completed", ""))))
 	check("paused", "1 paused", "1 paused", with(runs, replicas(2), paused))
 	check("rollback", "1 the update failed", "0 ok", with(runs, update("rollback_completed", "")))
@@ -132,7 +133,21 @@ func TestVerdicts(t *testing.T) {
 	check("node down", "0 ok", "0 ok", with(global, runs, func(s *scene) { s.task(0, "assigned", "").NodeID = "down" }))
 	check("no eligible node", "3 ok", "3 ok", global)
 	check("dependant", "405 ok", "405 ok", changes(400, waits, runs), slow)
-	check("failing dependency", "75 tasks keep", "315 tasks keep", waits, crashes)
-	check("absent dependency", "300 update", "3600 update", update("updating", "update in progress, waiting for db"))
+	check("failing dependency", "75 tasks keep", "no verdict", waits, crashes)
+	check("absent dependency", "300 update", "no verdict", update("updating", "update in progress, waiting for db"))
 	check("removed", "1 the service was removed", "1 the service", func(s *scene) { s.ID = "other" })
+}
+
+func TestUnlimitedWaitInProjectMode(t *testing.T) {
+	runs := stays("running", "")
+	for want, s := range map[string]script{
+		"4005 ok":             changes(4000, stays("pending", "no suitable node"), runs),
+		"4010 ok":             loops("rejected", "no image", 4000),
+		"1 the update failed": with(runs, update("rollback_completed", "")),
+		"75 tasks keep":       with(loops("failed", "", forever), update("completed", "")),
+	} {
+		if got := play(false, true, []script{s}); !strings.HasPrefix(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
 }

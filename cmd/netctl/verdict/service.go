@@ -36,6 +36,8 @@ type status struct {
 	phase           phase
 	ready, desired  int
 	detail, warning string
+	// overdue describes a problem that has exceeded its limit in an unlimited wait.
+	overdue string
 	// taskFailed is set if a failed task explains the status. failedAgain is set if it has failed since the last poll.
 	taskFailed, failedAgain bool
 }

@@ -24,6 +24,8 @@ const (
 	outageTimeout = 2 * time.Minute
 )
 
+var errNoLeader = errors.New("the cluster has no leader")
+
 // Waiter waits for the result of a deployment.
 type Waiter struct {
 	Cluster docker.APIClient
@@ -31,8 +33,10 @@ type Waiter struct {
 	Stack   string
 	// Host is the manager's name in the URLs of published ports. The default is the manager's node address.
 	Host string
-	// Lenient accepts what docker stack deploy --detach=false accepts, such as a rollback, and extends the limits.
+	// Lenient accepts what docker stack deploy --detach=false accepts, such as a rollback.
 	Lenient bool
+	// Unlimited turns a problem that lasts too long into a warning.
+	Unlimited bool
 	// Timeout limits the whole wait, unless it is 0.
 	Timeout            time.Duration
 	Progress, Warnings io.Writer
@@ -48,7 +52,8 @@ func (w *Waiter) Wait(ctx context.Context, serviceIDs []string) error {
 		limited, cancel = context.WithTimeout(ctx, w.Timeout)
 	}
 	defer cancel()
-	j, printed, reached := newJudge(serviceIDs, w.Lenient), map[string]string{}, time.Now()
+	j, printed, reached := newJudge(serviceIDs, w.Lenient, w.Unlimited), map[string]string{}, time.Now()
+	warned := map[string]bool{}
 	var all, failures []status
 	var outage error
 	for range (wait.Backoff{Min: 100 * time.Millisecond, Max: 500 * time.Millisecond}).Attempts(limited) {
@@ -57,6 +62,9 @@ func (w *Waiter) Wait(ctx context.Context, serviceIDs []string) error {
 			break
 		}
 		if err != nil {
+			if w.Unlimited && errors.Is(err, errNoLeader) {
+				reached = time.Now()
+			}
 			if errdefs.IsUnauthorized(err) || errdefs.IsPermissionDenied(err) || time.Since(reached) > outageTimeout {
 				return w.failure(ctx, "has an unknown state: "+err.Error(), nil)
 			}
@@ -78,6 +86,11 @@ func (w *Waiter) Wait(ctx context.Context, serviceIDs []string) error {
 			if line := st.progress(); line != printed[st.id] && st.phase != failed {
 				printed[st.id] = line
 				fmt.Fprintln(w.Progress, line)
+			}
+			if st.overdue != "" && !warned[st.id] {
+				warned[st.id] = true
+				fmt.Fprintln(w.Warnings, printable("warning: still waiting for "+st.name+
+					", and only --timeout limits the wait: "+st.overdue))
 			}
 		}
 		if len(unready(all)) == 0 {
@@ -129,7 +142,7 @@ func (w *Waiter) poll(ctx context.Context, ids []string) (observation, error) {
 		o.services[s.ID] = s
 	}
 	nodes, err := w.Cluster.NodeList(ctx, docker.NodeListOptions{})
-	noLeader := errors.New("the cluster has no leader")
+	noLeader := errNoLeader
 	for _, n := range nodes.Items {
 		o.nodes[n.ID] = n
 		if n.ManagerStatus != nil && n.ManagerStatus.Leader {

@@ -59,6 +59,8 @@ func TestWaitReportsResult(t *testing.T) {
 		"no quorum":          {"running", time.Hour, 0, nil, "unknown state: the cluster has no leader"},
 		"removed user":       {"running", time.Second, 0, errdefs.ErrPermissionDenied, "unknown state"},
 		"timeout":            {"starting", 0, time.Minute, nil, "not ready after 1m0s\nweb: starting\n  Last log"},
+		"unlimited outage":   {"running", 3 * time.Minute, 0, nil, "is deployed"},
+		"unlimited pending":  {"pending", 0, time.Minute, nil, "warning: still waiting for web"},
 		"interrupt":          {"starting", 0, 0, nil, "interrupted"},
 		"control characters": {"failed", 0, 0, nil, "  | red [2J  end\n"},
 	} {
@@ -68,9 +70,11 @@ func TestWaitReportsResult(t *testing.T) {
 			cluster := &fakeCluster{recovers: time.Now().Add(c.outage), err: c.err}
 			cluster.ID = "web"
 			cluster.Endpoint.Ports = []swarm.PortConfig{{Protocol: "tcp", TargetPort: 80, PublishedPort: 81}}
-			cluster.task(0, c.state, "").Spec.ContainerSpec = &swarm.ContainerSpec{TTY: true}
+			cause := map[swarm.TaskState]string{"pending": "no suitable node"}[c.state]
+			cluster.task(0, c.state, cause).Spec.ContainerSpec = &swarm.ContainerSpec{TTY: true}
 			var out strings.Builder
-			w := Waiter{Cluster: cluster, Host: "2001:db8::1", Timeout: c.timeout, Progress: &out, Warnings: &out}
+			w := Waiter{Cluster: cluster, Host: "2001:db8::1", Timeout: c.timeout, Progress: &out, Warnings: &out,
+				Unlimited: strings.HasPrefix(name, "unlimited")}
 			fmt.Fprint(&out, w.Wait(ctx, []string{"web"}))
 			if !strings.Contains(out.String(), c.want) {
 				t.Errorf("%s: got %q, want %q", name, out.String(), c.want)
