@@ -12,6 +12,7 @@ jobs:
         with:
           fetch-depth: 0 # the version counts the commits
           persist-credentials: false
+      # A release uses no cache, so that no earlier run can affect its programs.
       - uses: actions/setup-go@v6
         with: {go-version: "1.26", check-latest: true, cache: false}
       - run: make audit release
