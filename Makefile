@@ -61,6 +61,7 @@ deb: build builder ## build the Debian package bin/shoal_*.deb
 release: $(PLATFORMS:%=programs-%) sample-images ## build bin/netctl, and the packages and archives in bin/release
 	go build -trimpath -ldflags '$(LDFLAGS)' -o bin/ ./cmd/netctl
 	packaging/release $(VERSION) $(PLATFORMS)
+	@packaging/check-go
 
 audit: $(PLATFORMS:%=programs-%) ## check the programs of a release with govulncheck; VULNDB=DIR selects a local database
 	packaging/audit $(PLATFORMS:%=bin/%/netctl*) $(ARCHITECTURES:%=bin/linux-%/shoal*)
