@@ -12,13 +12,13 @@ import (
 // upgradeRate is the number of requests and lookups a second.
 const upgradeRate = 200
 
-// TestUpgrade upgrades a cluster under load, node by node, from each released version to this one. No request may fail,
-// and what had ended may not run again.
+// TestUpgrade upgrades a cluster under load, node by node, from released versions to this one. No request may fail,
+// and no task that had ended may run again.
 func TestUpgrade(t *testing.T) {
 	labtest.Features(t)
-	for i, v := range labtest.Releases {
+	for _, v := range labtest.LiveReleases() {
 		name := v.Commit[:7]
-		if i == len(labtest.Releases)-1 {
+		if v == labtest.Releases[len(labtest.Releases)-1] {
 			name = "newest" // make check selects it
 		}
 		t.Run(name, func(t *testing.T) { upgradeFrom(t, v) })

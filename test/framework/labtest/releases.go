@@ -32,6 +32,15 @@ var Releases = []Release{
 // raises the cluster's protocol version, which an upgrade from the newest release may not do.
 func PreviousProtocol() Release { return Releases[api.ProtocolVersion-2] }
 
+// LiveReleases returns the releases whose programs the tests run: the two newest, or all of them with
+// SHOAL_RELEASES=all. The tests open the recorded state directories of every release.
+func LiveReleases() []Release {
+	if os.Getenv("SHOAL_RELEASES") == "all" {
+		return Releases
+	}
+	return Releases[len(Releases)-2:]
+}
+
 // buildScript builds a program of a release, unless it exists. Its arguments are the commit, the directory for the
 // source, and the program. It fetches the commit if the clone does not have it.
 const buildScript = `set -eu

@@ -29,9 +29,11 @@ func main() {
 func run(ctx context.Context, what string) error {
 	switch what {
 	case "releases":
-		for _, release := range labtest.Releases {
-			if _, err := release.Build(ctx, "shoald"); err != nil {
-				return err
+		for _, release := range labtest.LiveReleases() {
+			for _, program := range []string{"shoald", "netctl"} {
+				if _, err := release.Build(ctx, program); err != nil {
+					return err
+				}
 			}
 		}
 		return nil

@@ -38,8 +38,8 @@ var suites = []Suite{
 	{"unit", "go test ./...", 1, Needs{Packages: "run cli"}, unitSteps},
 	{"race", "the race detector on the concurrent packages and on a cluster", 2, Needs{Packages: "run cli race"},
 		raceSteps},
-	{"upgrade", "rolling upgrades under load from each released version", 2, Needs{"run", "build prebuild-releases"},
-		fixed(upgradeStep())},
+	{"upgrade", "rolling upgrades under load, and the state directories of each release", 2,
+		Needs{"run", "build prebuild-releases"}, fixed(upgradeStep(), storedStateStep())},
 	{"e2e", "clusters that serve traffic while their components fail", 2, Needs{"run bench migration", "build"},
 		e2eSteps},
 	{"sim", "many nodes in one process, with faults", 1, Needs{}, fixed(simStep())},
@@ -182,12 +182,19 @@ func extraSteps() []Step {
 // connections.
 func upgradeStep() Step {
 	tests := labTest("./test/upgrade")
-	step := exclusive(tests.step("releases"))
+	step := exclusive(tests.except(storedStateTest).step("releases"))
 	step.Rest = "the older releases"
 	step.Narrow = func(c *change) (Step, bool) {
 		return tests.only("^TestUpgrade$/^newest$").step(""), c.storedTypes || c.edited["test/upgrade"]
 	}
 	return step
+}
+
+const storedStateTest = "^TestStoredState$"
+
+func storedStateStep() Step {
+	return labTest("./test/upgrade").only(storedStateTest).step("state directories").
+		when(func(c *change) bool { return c.storedTypes || c.edited["test/upgrade"] })
 }
 
 // simStep leaves TestLarge to make sim.

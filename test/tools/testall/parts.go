@@ -13,6 +13,7 @@ var parts = []part{
 	{"shard-1", ".ci/run 1"},
 	{"shard-2", ".ci/run 2"},
 	{"shard-3", ".ci/run 3"},
+	{"upgrades", "SHOAL_RELEASES=all go run ./test/tools/runner upgrade"},
 	{"extra", "go run ./test/tools/runner extra"},
 	{"vm-extra", "go run ./test/tools/runner vm-extra"},
 	{"firewalls", packages + "run firewalls; make sample-images; " + labTest +
@@ -29,7 +30,7 @@ var parts = []part{
 	{"stacks", "make stacks"},
 	{"migration", "make migration"},
 	{"install-vm", packages + "run servers vm; make build; SHOAL_SERVERS=vm SHOAL_LAB_PATIENCE=10 " + labTest +
-		"-tags lab -timeout 2h -run Install ./test/integration/install"},
+		"-tags lab -timeout 2h -run Cluster/install ./test/integration/install"},
 	{"machine-bookworm-amd64", "make machine-without-dockerd"},
 	{"machine-trixie-amd64", "make machine-trixie-amd64"},
 	{"machine-forky-amd64", "make machine-forky-amd64"},
