@@ -6,34 +6,6 @@ import (
 	"testing"
 )
 
-func TestContentTrustIsNeverSkipped(t *testing.T) {
-	digest := "@sha256:" + strings.Repeat("a", 64)
-	check := func(env, args string, want bool) {
-		t.Helper()
-		t.Setenv("DOCKER_CONTENT_TRUST", env)
-		d := &daemon{status: 500}
-		out, err := d.netctl(t, strings.Fields(args)...)
-		rejected := err != nil && strings.Contains(err.Error(), "Content Trust")
-		if rejected != want || rejected && strings.HasPrefix(d.asked, "/v") || strings.Contains(out, "deprecated") {
-			t.Errorf("%s with %q: got %v, output %q and request %q", args, env, err, out, d.asked)
-		}
-	}
-	for _, name := range []string{
-		"run", "container run", "container create", "pull", "image pull", "image push", "image build",
-	} {
-		check("1", name+" app", true)
-		check("", name+" --disable-content-trust=false app", true)
-		check("1", name+" --disable-content-trust app", false)
-		check("0", name+" app", false)
-	}
-	check("yes", "service create app", true)
-	check("1", "service update --image app web", true)
-	check("1", "service update --force web", false)
-	check("1", "service create app:1"+digest, false)
-	check("1", "run app"+digest, false)
-	check("1", "run app:1"+digest, true)
-}
-
 func TestReleasedFlags(t *testing.T) {
 	for args, want := range map[string]string{
 		"container commit --pause=false web":                                     "pause=0",

@@ -4,12 +4,8 @@ import (
 	"cmp"
 	"encoding/csv"
 	"errors"
-	"os"
-	"strconv"
 	"strings"
 
-	imageref "github.com/distribution/reference"
-	"github.com/docker/cli/cli"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 )
@@ -18,7 +14,7 @@ const trustFlag = "disable-content-trust"
 
 // keptFlags contains the help texts of the released flags that docker/cli deprecates.
 var keptFlags = map[string]string{
-	trustFlag:       "Skip image verification and signing (false is not supported)",
+	trustFlag:       "Skip image verification and signing, even if DOCKER_CONTENT_TRUST is set",
 	"kernel-memory": "Set no limit, because the kernel no longer supports it (use --memory)",
 	"pause":         "Pause container during commit",
 }
@@ -41,7 +37,6 @@ func wrapCommands(root *cobra.Command, wrap func(*cobra.Command, runFunc) runFun
 func keepReleasedFlags(root *cobra.Command) {
 	verifying := []string{"run", "container run", "container create", "pull", "image pull", "image push",
 		"image build", "service create", "service update"}
-	wrapCommands(root, rejectContentTrust, verifying...)
 	wrapCommands(root, showKeptFlags, append(verifying, "container commit")...)
 	wrapCommands(root, rejectKernelMemory, "container update")
 	wrapCommands(root, acceptReleasedMounts, "run", "container run", "container create", "service create",
@@ -68,46 +63,6 @@ func rejectKernelMemory(cmd *cobra.Command, next runFunc) runFunc {
 		}
 		return next(cmd, args)
 	}
-}
-
-// rejectContentTrust fails a command that must verify or sign an image, because docker/cli would skip that silently.
-func rejectContentTrust(_ *cobra.Command, next runFunc) runFunc {
-	return func(cmd *cobra.Command, args []string) error {
-		enabled, err := strconv.ParseBool(cmp.Or(os.Getenv("DOCKER_CONTENT_TRUST"), "0"))
-		enabled = enabled || err != nil // Docker treats any other value as true
-		fix := "unset DOCKER_CONTENT_TRUST"
-		if cmd.Flags().Changed(trustFlag) {
-			enabled, fix = cmd.Flag(trustFlag).Value.String() == "false", "remove --"+trustFlag+"=false"
-		}
-		if !enabled || !needsSignature(cmd, args) {
-			return next(cmd, args)
-		}
-		failure := cli.StatusError{StatusCode: 1, Status: "cannot verify or sign the image, because Docker Content " +
-			"Trust is no longer supported: use a tool such as cosign or Notation, and " + fix}
-		if cmd.Name() == "run" { // lower exit codes belong to the container
-			failure.StatusCode = usageError
-		}
-		return failure
-	}
-}
-
-// needsSignature reports whether content trust applies to the command's image. A digest needs no signature, but "run"
-// and "container create" also verify a tag that precedes the digest.
-func needsSignature(cmd *cobra.Command, args []string) bool {
-	image := args[0]
-	switch cmd.Name() {
-	case "build", "push":
-		return true
-	case "update":
-		if !cmd.Flags().Changed("image") {
-			return false
-		}
-		image = cmd.Flag("image").Value.String()
-	}
-	ref, err := imageref.ParseAnyReference(image)
-	_, pinned := ref.(imageref.Digested)
-	_, tagged := ref.(imageref.Tagged)
-	return err != nil || !pinned || tagged && cmd.Name() != "pull" && cmd.Parent().Name() != "service"
 }
 
 func acceptReleasedMounts(cmd *cobra.Command, next runFunc) runFunc {

@@ -197,6 +197,7 @@ func addDockerCommands(docker *command.DockerCli, root *cobra.Command) {
 		"images", "info", "inspect", "kill", "load", "logs", "network", "node", "ps", "pull", "rm", "run", "secret",
 		"stack", "stats", "stop", "swarm", "system", "version", "volume")...)
 	root.AddCommand(serviceCommand(docker))
+	addContentTrust(docker, root)
 	keepReleasedFlags(root)
 	keepReleasedOutput(docker, root)
 }
