@@ -7,13 +7,14 @@ import (
 	"net"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
 
 	"github.com/docker/cli/cli/connhelper/commandconn"
 	"github.com/docker/cli/cli/connhelper/ssh"
+
+	"shoal/cmd/netctl/sshconfig"
 )
 
 // sshDialer returns a dialer for an ssh:// URL.
@@ -31,26 +32,29 @@ func sshDialer(host string, flags ...string) (func(context.Context) (net.Conn, e
 	if strings.Trim(spec.Path, "/") != "" {
 		remote = append(remote, "--host=unix://"+spec.Path)
 	}
-	args, err := spec.Command(slices.Concat(flags, []string{"-oConnectTimeout=30", "-T"}), remote...)
-	sharing := sync.OnceValue(func() []string { return sharingFlags(spec) })
+	args, err := spec.Command(flags, remote...)
+	configured := sync.OnceValue(func() []string {
+		ctx := context.Background() // the result outlasts the first connection
+		config := sshconfig.Read(ctx, spec)
+		return append(config.CommandFlags(), sharingFlags(ctx, config)...)
+	})
 	return func(ctx context.Context) (net.Conn, error) {
-		return commandconn.New(ctx, "ssh", slices.Concat(sharing(), args)...)
+		return commandconn.New(ctx, "ssh", slices.Concat(configured(), args)...)
 	}, err
 }
 
-// sharingFlags make ssh share one login, unless the user's configuration already does. "ufw limit" blocks the sixth
+// sharingFlags make ssh share one login, unless the user has configured or forbidden that. "ufw limit" blocks the sixth
 // login in 30 seconds. The connection outlasts a command by 10 seconds, so that a script stays below that rate too.
-func sharingFlags(spec *ssh.Spec) []string {
-	config, err := exec.Command("ssh", append([]string{"-G"}, spec.Args()...)...).Output()
-	if err != nil || regexp.MustCompile(`(?m)^controlpath `).Match(config) {
+func sharingFlags(ctx context.Context, config sshconfig.Config) []string {
+	if config.Text == "" || config.Get("ControlPath") != "" {
 		return nil
 	}
 	dir := sshSocketDir()
-	if dir == "" {
+	if dir == "" || config.ForbidsSharing(ctx, dir) {
 		return nil
 	}
 	// The token %C does not distinguish servers that have the same address behind different jump hosts.
-	sum := sha256.Sum256(config)
+	sum := sha256.Sum256([]byte(config.Text))
 	return []string{"-oControlMaster=auto", "-oControlPersist=10", "-oServerAliveInterval=10",
 		"-oControlPath=" + filepath.Join(dir, fmt.Sprintf("%x", sum[:12]))}
 }
@@ -62,6 +66,6 @@ func stopSharing(ctx context.Context, host string) bool {
 	if err != nil {
 		return false
 	}
-	args := slices.Concat(sharingFlags(spec), []string{"-Ostop"}, spec.Args())
+	args := slices.Concat(sharingFlags(ctx, sshconfig.Read(ctx, spec)), []string{"-Ostop"}, spec.Args())
 	return exec.CommandContext(ctx, "ssh", args...).Run() == nil
 }

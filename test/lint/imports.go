@@ -118,7 +118,7 @@ var banned = []string{
 }
 
 // testHelpers lists the packages that every test may import.
-var testHelpers = []string{"test/framework/need", "test/framework/stall"}
+var testHelpers = []string{"test/framework/need", "test/framework/sshsettings", "test/framework/stall"}
 
 // Imports reports imports that layers, sameLayer, allowedDirs or banned forbid.
 func Imports(files []File) (complaints []string) {

@@ -25,6 +25,7 @@ import (
 	docker "github.com/moby/moby/client"
 
 	"shoal/cmd/netctl/client"
+	"shoal/cmd/netctl/sshconfig"
 	"shoal/internal/input"
 )
 
@@ -80,9 +81,10 @@ func parseDestination(text string) (*server, error) {
 
 // connect logs in and becomes root. Calls must not overlap, because ssh and sudo may prompt.
 func (s *session) connect(ctx context.Context, srv *server) error {
-	srv.flags = []string{"-T", "-oConnectTimeout=30", "-oServerAliveInterval=15", "-oRemoteCommand=none",
-		"-oClearAllForwardings=yes"}
-	if s.sockets != "" { // a shared connection authenticates once, and stays below the rate of "ufw limit"
+	config := sshconfig.Read(ctx, srv.spec)
+	srv.flags = append(config.CommandFlags(), "-oServerAliveInterval=15", "-oClearAllForwardings=yes")
+	// A shared connection authenticates once, and stays below the rate of "ufw limit".
+	if s.sockets != "" && !config.ForbidsSharing(ctx, s.sockets) {
 		srv.flags = append(srv.flags, "-oControlMaster=auto", "-oControlPersist=600",
 			"-oControlPath="+filepath.Join(s.sockets, strconv.Itoa(s.connections)))
 	}

@@ -5,6 +5,8 @@ import (
 	"io"
 	"strings"
 	"testing"
+
+	"shoal/test/framework/sshsettings"
 )
 
 // sudo-rs 0.2.5 reads the password through a buffer, whose contents the command never receives.
@@ -18,4 +20,15 @@ func TestScriptFollowsTheBufferOfSudo(t *testing.T) {
 	if rest, err := io.ReadAll(pipe); err != nil || strings.TrimLeft(string(rest), "\n") != script {
 		t.Errorf("the shell reads %.100q: %v", rest, err)
 	}
+}
+
+func TestLoginToleratesSettingsForInteractiveLogins(t *testing.T) {
+	sshsettings.Suite(t, func() {
+		srv, err := parseDestination(sshsettings.Host)
+		if err != nil {
+			t.Fatal(err)
+		}
+		// The login fails, because no command runs.
+		_ = withSession(t.Context(), Config{}, func(s *session) error { return s.connect(t.Context(), srv) })
+	})
 }

@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/netip"
 	"net/url"
-	"os/exec"
 	"slices"
 	"strings"
 	"time"
@@ -16,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shoal/cmd/netctl/client"
+	"shoal/cmd/netctl/sshconfig"
 	"shoal/control/api"
 	"shoal/control/api/labels"
 )
@@ -112,13 +112,7 @@ func sshHost(ctx context.Context, destination string) string {
 	if err != nil {
 		return ""
 	}
-	config, err := exec.CommandContext(ctx, "ssh", append([]string{"-G"}, srv.spec.Args()...)...).Output()
-	if err != nil {
-		return ""
-	}
-	_, rest, _ := strings.Cut(string(config), "\nhostname ")
-	host, _, _ := strings.Cut(rest, "\n")
-	return strings.TrimSpace(host)
+	return sshconfig.Read(ctx, srv.spec).Get("HostName")
 }
 
 // selectJoin records the first candidate whose destination accepts both the join and the tunnel.
