@@ -32,6 +32,9 @@ type Caller struct {
 	AdminPorts []uint32
 	// Record notes the changes that the caller has proposed, with the reason if they failed. It may be nil.
 	Record func(ops []api.Op, err error)
+
+	// allGrants stands for every stack and network that an admin could grant. Only DropRevokedGrants sets it.
+	allGrants bool
 }
 
 // Admin returns a caller who is no user, and may do everything.
@@ -132,8 +135,11 @@ func (c Caller) SeesEvent(m events.Message) bool {
 
 // owns reports whether the object is part of one of the caller's stacks. o may be nil.
 func (c Caller) owns(v *store.View, o api.Object) bool {
-	stack := StackOf(v, o)
-	return stack != "" && slices.Contains(c.Stacks, stack)
+	return c.isGranted(StackOf(v, o))
+}
+
+func (c Caller) isGranted(stack string) bool {
+	return stack != "" && (c.allGrants || slices.Contains(c.Stacks, stack))
 }
 
 // StackOf returns the stack that the object is part of, "" for none. o may be nil.
@@ -154,7 +160,7 @@ func StackOf(v *store.View, o api.Object) string {
 }
 
 func (c Caller) hasStack(labels map[string]string) bool {
-	return slices.Contains(c.Stacks, labels[api.LabelStack])
+	return c.isGranted(labels[api.LabelStack])
 }
 
 // mayJoin reports whether a deployer's services may be on the network.
@@ -162,7 +168,7 @@ func (c Caller) mayJoin(n *api.Network) bool {
 	if n.Predefined {
 		return n.Spec.Name == api.NetworkNone
 	}
-	return c.hasStack(n.Spec.Labels) || slices.Contains(c.Networks, n.Spec.Name)
+	return c.allGrants || c.hasStack(n.Spec.Labels) || slices.Contains(c.Networks, n.Spec.Name)
 }
 
 // refusef returns the error for something that only an admin may do. The format continues "user anna may not".

@@ -48,7 +48,8 @@ func (c Caller) Object(v *store.View, route *routes.Route, ref string) (id strin
 	if err != nil {
 		return "", err
 	}
-	if !c.Sees(v, api.KeyOf(o)) {
+	// docker service update --network-rm inspects the network, whose grant may have been revoked.
+	if !c.Sees(v, api.KeyOf(o)) && (route != routes.NetworkInspect || !c.usesNetwork(v, o)) {
 		return "", c.notOwn(o.ObjectKind(), ref)
 	}
 	return o.ObjectID(), nil

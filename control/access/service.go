@@ -3,7 +3,6 @@ package access
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -36,35 +35,16 @@ func (c Caller) checkService(v *store.View, s *api.Service, isNew bool) error {
 		return err
 	}
 	if s.PreviousSpec != nil {
-		if err := cmp.Or(c.checkTemplate(v, s.PreviousSpec), c.CheckHTTP(v, s.PreviousSpec)); err != nil {
+		if err := c.checkSpec(v, s.PreviousSpec); err != nil {
 			return c.refusef("change service %s, which uses settings that require an admin (%w): the user may only "+
 				"remove it", s.Spec.Name, err)
 		}
 	}
-	return cmp.Or(c.checkTemplate(v, &s.Spec), c.CheckHTTP(v, &s.Spec))
+	return c.checkSpec(v, &s.Spec)
 }
 
-// DropRevokedHosts gives the previous spec of an updated service the proxy labels of the new spec, if the caller may
-// not use the previous host names. A deployer can therefore give up a host name, but no rollback returns to it.
-func (c Caller) DropRevokedHosts(s *api.Service) {
-	if s.PreviousSpec == nil || c.hasHosts(s.PreviousSpec) {
-		return
-	}
-	isProxyLabel := func(label, _ string) bool { return strings.HasPrefix(label, labels.HTTPNode+".") }
-	merged := maps.Clone(s.PreviousSpec.Labels)
-	maps.DeleteFunc(merged, isProxyLabel)
-	for label, value := range s.Spec.Labels {
-		if isProxyLabel(label, value) {
-			merged[label] = value
-		}
-	}
-	s.PreviousSpec.Labels = merged
-}
-
-// hasHosts reports whether the caller may use all host names of a spec.
-func (c Caller) hasHosts(spec *swarm.ServiceSpec) bool {
-	return c.Role != api.RoleDeployer ||
-		!slices.ContainsFunc(labels.HTTPOf(spec.Labels).Names(), func(name string) bool { return !c.hasHost(name) })
+func (c Caller) checkSpec(v *store.View, spec *swarm.ServiceSpec) error {
+	return cmp.Or(c.checkTemplate(v, spec), c.CheckHTTP(v, spec))
 }
 
 func (c Caller) hasHost(name string) bool {
@@ -239,7 +219,7 @@ func (c Caller) checkVolumeName(v *store.View, service, source string) error {
 	begin, _, template := strings.Cut(name, "{{")
 	begin = strings.TrimSpace(begin) // "{{-" removes the blanks before it
 	stack, _, cut := strings.Cut(begin, "_")
-	if !cut || !slices.Contains(c.Stacks, stack) {
+	if !cut || !c.isGranted(stack) {
 		return c.refusef("mount volume %s: the name must start with one of the user's stacks (%s) and an underscore",
 			source, strings.Join(c.Stacks, ", "))
 	}

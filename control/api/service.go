@@ -109,6 +109,15 @@ func (s *Service) RollBack(now time.Time, message string) {
 	s.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateRollbackStarted, StartedAt: &now, Message: message}
 }
 
+// ForgetPreviousSpec removes the previous specification with all that belongs to it, so that no rollback is possible.
+func (s *Service) ForgetPreviousSpec() {
+	if s.AwaitsUpdate() { // without a previous specification, only the status shows this
+		s.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateUpdating}
+	}
+	s.PreviousSpec, s.PreviousSpecVersion, s.PreviousRegistryAuth = nil, swarm.Version{}, ""
+	s.PreviousImageDigests = nil
+}
+
 // AwaitsUpdate reports whether the leader has not begun the update to a new specification yet, which concerns tasks or
 // takes the place of an update that did.
 func (s *Service) AwaitsUpdate() bool {

@@ -174,10 +174,6 @@ func TestDeployerUsesOnlyOwnNamesAndSecrets(t *testing.T) {
 		"does not belong":             site("shop_web", host, "http.tls=secret:bank_cert"),
 	} {
 		c.send(admin, c.serviceUpdate("shop_web"), more, "")
-		// The admin's spec would become the previous spec. A deployer may only give up its host names.
-		if more.Labels[labels.HTTPHost] != "b.example" {
-			c.send(shopUser, c.serviceUpdate("shop_web"), site("shop_web", host), want)
-		}
 		c.send(admin, c.serviceUpdate("shop_web"), site("shop_web", host), "")
 		c.send(shopUser, c.serviceUpdate("shop_web")+"&rollback=previous", site("shop_web", host), want)
 	}

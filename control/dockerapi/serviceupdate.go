@@ -61,6 +61,10 @@ func (a *API) updateService(w http.ResponseWriter, r *http.Request, vars map[str
 			return nil, err
 		}
 		warnings = append(warnings, protectionWarnings(v, &v.Service(s.ID).Spec, &s.Spec)...)
+		if s.PreviousSpec == nil && u.caller.CheckOps(v, []api.Op{api.Update(v.Service(s.ID))}) != nil {
+			warnings = append(warnings, "service "+s.Spec.Name+" cannot be rolled back, because its previous "+
+				"version uses a network or a stack that is not granted")
+		}
 		return append(append(addNodeNetworks(v, &s.Spec), auth...), api.Update(s)), nil
 	})
 	if err != nil {
@@ -109,6 +113,7 @@ func (a *API) updatedService(v *store.View, u specUpdate) (*api.Service, []api.O
 		if err := u.caller.CheckHTTP(v, &s.Spec); err != nil { // validation would describe a secret
 			return nil, nil, err
 		}
+		u.caller.DropRevokedGrants(v, s)
 		runJob(s, old, time.Now())
 		return s, nil, validate.Change(stateRules(v, s.ID), &s.Spec, &old.Spec)
 	}
@@ -126,7 +131,7 @@ func (a *API) updatedService(v *store.View, u specUpdate) (*api.Service, []api.O
 	// A deployer may not keep a rollback version to which an admin has given more.
 	if !hasSpec(old, spec) || u.caller.CheckOps(v, []api.Op{api.Update(old)}) != nil || !s.RepeatSpec() {
 		s.SetSpec(spec)
-		u.caller.DropRevokedHosts(s)
+		u.caller.DropRevokedGrants(v, s)
 	}
 	runJob(s, old, time.Now())
 	s.NoteGenerations(v.Object)

@@ -310,8 +310,7 @@ func (r *updateRound) rollBack(message string) error {
 		message += "; kept the protection of " + strings.Join(kept, " and ")
 	}
 	c.RollBack(r.now, message)
-	c.PreviousSpec, c.PreviousSpecVersion, c.PreviousRegistryAuth = nil, swarm.Version{}, ""
-	c.PreviousImageDigests = nil
+	c.ForgetPreviousSpec()
 	// Older managers cannot store the delay before a retry.
 	if r.onlyRejected() && r.view.Cluster().AgreedVersion().Managers >= api.AutoUpdateVersion {
 		c.RolledBackDigests = r.s.RolledBackDigests // the image has not failed
