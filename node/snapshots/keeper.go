@@ -27,6 +27,8 @@ const (
 	keepRevocations = 1
 	// clusterPrefix is the number of characters of the cluster's ID in a name.
 	clusterPrefix = 8
+	// firstVersion is the protocol version that introduced automatic snapshots.
+	firstVersion = 5
 )
 
 // Keeper saves, seals and removes the snapshots of one cluster.
@@ -75,7 +77,7 @@ func (k *Keeper) Sync(now time.Time, s *store.Store) error {
 		return nil // wait for SetKey, because the state contains the new unlock key
 	}
 	resealErr := k.reseal() // a file that cannot be sealed must not prevent new snapshots
-	if err := errors.Join(k.saveUpgrade(), k.saveScheduled(now, view), k.saveRevocation(now, view)); err != nil {
+	if err := k.saveDue(now, view); err != nil {
 		return k.failure("save a snapshot", err)
 	}
 	if err := k.prune(keepScheduled, keepUpgrades, keepRevocations); err != nil {
@@ -85,6 +87,15 @@ func (k *Keeper) Sync(now time.Time, s *store.Store) error {
 		return k.failure("apply the autolock setting to the snapshots", resealErr)
 	}
 	return nil
+}
+
+// saveDue saves nothing while the manager can return to a release without automatic snapshots. That release would leave
+// the cluster's keys in the files after autolock is turned on, the unlock key is replaced, or the manager is demoted.
+func (k *Keeper) saveDue(now time.Time, view *store.View) error {
+	if view.Cluster().AgreedVersion().Managers < firstVersion {
+		return nil
+	}
+	return errors.Join(k.saveUpgrade(), k.saveScheduled(now, view), k.saveRevocation(now, view))
 }
 
 // failure omits the file's name, which differs in each attempt. Each new text would cause a write to the Raft log.

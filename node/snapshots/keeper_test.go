@@ -25,7 +25,7 @@ type fixture struct {
 
 func newFixture(t *testing.T, dir, clusterID string) *fixture {
 	f := &fixture{t, store.New(), NewKeeper(dir, clusterID, nil)}
-	c := &api.Cluster{ClusterVersion: api.ClusterVersion{Managers: 4, Nodes: 4}}
+	c := &api.Cluster{ClusterVersion: api.ClusterVersion{Managers: firstVersion, Nodes: firstVersion}}
 	c.ID = clusterID
 	f.must(f.store.Commit(1, founded, []api.Op{api.Create(c)}))
 	return f
@@ -97,7 +97,7 @@ func TestUpgradeIsSavedOnceAndKept(t *testing.T) {
 		list := f.sync(time.Duration(i) * day)
 		saved, err := f.read(list[len(list)-1], nil)
 		f.must(err)
-		if saved.View().Cluster().AgreedVersion().Managers != 4 || len(list) != min(i+1, keepScheduled)+1 {
+		if saved.View().Cluster().AgreedVersion().Managers != firstVersion || len(list) != min(i+1, keepScheduled)+1 {
 			t.Fatalf("after %d restarts: %+v", i, list)
 		}
 	}

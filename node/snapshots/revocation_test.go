@@ -59,3 +59,21 @@ func TestThePreviousReleaseKnowsTheSnapshotsOfAPendingUpgrade(t *testing.T) {
 		t.Errorf("got %v", list)
 	}
 }
+
+// Release 4 does not know the directory. It would neither seal a file when autolock is turned on, nor delete it when
+// the manager is demoted.
+func TestNoSnapshotIsSavedWhileAManagerCanReturnToRelease4(t *testing.T) {
+	for version := 1; version <= api.ProtocolVersion; version++ {
+		for _, upgrade := range []string{"", "pending"} {
+			f := newFixture(t, t.TempDir(), "a")
+			f.update(func(c *api.Cluster) {
+				c.ClusterVersion.Managers, c.Spec.Labels = version, map[string]string{api.LabelUpgrade: upgrade}
+			})
+			f.sync(0)
+			f.update(func(c *api.Cluster) { c.JoinTokens.Manager = "new" })
+			if list := f.sync(day); (len(list) > 0) != (version > 4) {
+				t.Errorf("at version %d with the upgrade %q: %d snapshots", version, upgrade, len(list))
+			}
+		}
+	}
+}
