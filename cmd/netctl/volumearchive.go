@@ -76,7 +76,8 @@ func volumeImportCommand(docker command.Cli) *cobra.Command {
 		Long: `Create a local volume on any node from a tar archive on standard input.
 
 The archive may be compressed with gzip, zstd or bzip2. If it has no entry for
-its root directory, the root takes the owner of the files in it.
+its root directory, the root takes the owner of the files in it. If all files
+are in one leading directory, --strip-components makes that directory the root.
 
 The node must not have a volume of that name. If tasks are waiting for a lost
 copy of the volume, they start with the imported copy. Run this command on a

@@ -58,12 +58,7 @@ func Import(ctx context.Context, r io.Reader, root string, strip int) (warning s
 		return "", fmt.Errorf("no path in the archive has %d components: use a lower --strip-components", strip)
 	}
 	warning, err = t.implied.apply(t)
-	if err == nil && converter.absolute != "" {
-		warning = strings.TrimSuffix(fmt.Sprintf("the archive has absolute paths, so %.200q is below the volume's "+
-			"root: to make a directory the root, import the archive with --strip-components; %s", converter.absolute,
-			warning), "; ")
-	}
-	return warning, err
+	return strings.Trim(converter.rootWarning()+"; "+warning, "; "), err
 }
 
 // extract creates the files, up to the archive's end marker.

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -213,5 +214,34 @@ func TestImportRestoresAResticSnapshot(t *testing.T) {
 	got, want := describeWithoutTimes(t, target), describeWithoutTimes(t, filepath.Join(dir, "data"))
 	if !maps.Equal(got, want) {
 		t.Errorf("\n got %q\nwant %q", got, want)
+	}
+}
+
+func TestImportWarnsAboutALeadingDirectory(t *testing.T) {
+	dir := t.TempDir()
+	shell(t, dir, "mkdir -p srv/shop/pgdata other; touch srv/shop/pgdata/a srv/shop/pgdata/b other/c")
+	advice := regexp.MustCompile(`--strip-components (\d+)$`)
+	// The value is the only entry in the volume's root after the user has followed the advice, or "" without advice.
+	for files, want := range map[string]string{
+		"srv/shop": "pgdata", "-C srv shop": "pgdata", "-C srv ./shop/": "pgdata", "other/c": "c",
+		"-C srv/shop .": "", "srv other": "", "-C other c": "", "-C other ./c": "", "-T /dev/null": "",
+	} {
+		archive := shell(t, dir, "tar -cf - "+files, "tar")
+		warning, err := Import(t.Context(), bytes.NewReader(archive), t.TempDir(), 0)
+		must(t, err)
+		match := advice.FindStringSubmatch(warning)
+		if (match != nil) != (want != "") {
+			t.Errorf("tar %s: the warning is %q", files, warning)
+		}
+		if match == nil {
+			continue
+		}
+		strip, err := strconv.Atoi(match[1])
+		must(t, err)
+		target := t.TempDir()
+		warning, err = Import(t.Context(), bytes.NewReader(archive), target, strip)
+		if _, missing := os.Stat(filepath.Join(target, want)); err != nil || missing != nil || warning != "" {
+			t.Errorf("tar %s without %d components: %q, %v, %v", files, strip, warning, err, missing)
+		}
 	}
 }

@@ -31,7 +31,10 @@ type tarConverter struct {
 	stripped string
 	// absolute is the first absolute path whose leading directories are now inside the volume.
 	absolute string
-	acls     aclReader
+	// leading contains the components of the deepest directory that contains all entries so far.
+	leading    []string
+	hasEntries bool
+	acls       aclReader
 }
 
 // errAboveRoot means that a path has fewer components than are to be removed.
@@ -92,10 +95,42 @@ func (c *tarConverter) path(name string, isDir bool) (string, error) {
 	if c.absolute == "" && c.strip == 0 && path.IsAbs(name) {
 		c.absolute = name
 	}
+	if isDir {
+		c.observeDir(parts)
+	} else {
+		c.observeDir(parts[:len(parts)-1])
+	}
 	if name = path.Join(parts[c.strip:]...); name == "." {
 		return "", nil
 	}
 	return name, nil
+}
+
+func (c *tarConverter) observeDir(parts []string) {
+	if !c.hasEntries {
+		c.leading, c.hasEntries = parts, true
+	}
+	shared := 0
+	for shared < min(len(parts), len(c.leading)) && parts[shared] == c.leading[shared] {
+		shared++
+	}
+	c.leading = c.leading[:shared]
+}
+
+// rootWarning returns a warning if the files are probably deeper in the volume than the user expects, or "". An archive
+// with an entry for its root, such as an export, has no leading directory.
+func (c *tarConverter) rootWarning() string {
+	dir := path.Join(c.leading...)
+	switch {
+	case c.absolute != "":
+		return fmt.Sprintf("the archive has absolute paths, so %.200q is below the volume's root: to make a directory "+
+			"the root, import the archive with --strip-components", c.absolute)
+	case c.strip == 0 && dir != "" && dir != ".":
+		return fmt.Sprintf("all files of the archive are in the directory %.200q, which is now below the volume's "+
+			"root: to make it the root, remove the volume and import the archive with --strip-components %d", dir,
+			len(c.leading))
+	}
+	return ""
 }
 
 // A PAX key cannot contain "=", so GNU tar escapes it in the names of extended attributes.
