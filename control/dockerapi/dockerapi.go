@@ -82,6 +82,9 @@ func notManager(info swarm.Info) error {
 		return api.Errorf(api.Unavailable, "This node cannot participate in its swarm: %s", info.Error)
 	case info.LocalNodeState != swarm.LocalNodeStateActive:
 		return api.Errorf(api.Unavailable, textStarting)
+	case !info.ControlAvailable && info.Error != "": // the managers do not know why they have lost the worker
+		return api.Errorf(api.Unavailable, "%s\nThis worker cannot participate in its swarm: %s", textWorker,
+			info.Error)
 	case !info.ControlAvailable:
 		return api.Errorf(api.Unavailable, textWorker)
 	}

@@ -37,6 +37,8 @@ func (a *API) localOverview(info swarm.Info) overview.Overview {
 				c.Code != problem.DataDiskNearlyFull && c.Code != problem.DiskUnresponsive
 		})
 		self.Capabilities = api.Capabilities{Conditions: own}
+	} else if info.Error != "" { // all other conditions may follow from it
+		self.Capabilities = api.Capabilities{Conditions: problem.Conditions(problem.WorkerExcluded, info.Error)}
 	}
 	problems := overview.OfNode(time.Now(), self, nil).Problems
 	overview.Sort(problems)

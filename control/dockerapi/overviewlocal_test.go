@@ -3,6 +3,7 @@ package dockerapi
 import (
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -68,5 +69,22 @@ func TestLocalOverviewIsRejected(t *testing.T) {
 		if w.Code != http.StatusServiceUnavailable {
 			t.Errorf("%s: got %d %s", name, w.Code, w.Body)
 		}
+	}
+}
+
+func TestWorkerExplainsWhyItCannotTakePart(t *testing.T) {
+	const cause = "this node's certificate expired"
+	c := newCluster(t)
+	c.api.cfg.Self = func() *api.Node { return &api.Node{} }
+	info := swarm.Info{LocalNodeState: swarm.LocalNodeStateActive}
+	if err := notManager(info); err.Error() != textWorker || len(c.api.localOverview(info).Problems) > 0 {
+		t.Errorf("a healthy worker reports %v", err)
+	}
+	info.Error = cause
+	if text := notManager(info).Error(); !strings.HasPrefix(text, textWorker) || !strings.Contains(text, cause) {
+		t.Errorf("netctl status prints: %s", text)
+	}
+	if problems := c.api.localOverview(info).Problems; len(problems) != 1 || problems[0].Reason != cause {
+		t.Errorf("the web UI shows %+v", problems)
 	}
 }

@@ -34,7 +34,7 @@ func protectionWarnings(v *store.View, old, next *swarm.ServiceSpec) []string {
 	}
 	if len(down) > 0 {
 		warnings = append(warnings, fmt.Sprintf("nodes that are down (%s) do not enforce %s, and may still serve "+
-			"service %s: start shoald on these nodes, or shut them down", strings.Join(down, ", "),
+			"service %s: bring these nodes back into the swarm, or shut them down", strings.Join(down, ", "),
 			strings.Join(added, " and "), next.Name))
 	}
 	return warnings

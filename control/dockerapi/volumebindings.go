@@ -38,7 +38,7 @@ func (p bindingProposer) Propose(ctx context.Context, ops []api.Op) error {
 		port := strconv.Itoa(int(v.Cluster().Ports().Gossip))
 		if n.Status.Addr != "" && p.responds(ctx, net.JoinHostPort(n.Status.Addr, port)) {
 			return api.Errorf(api.Conflict, "node %s is down, but its machine still responds, so a task may still be "+
-				"using volume %s there: start shoald on that node or power the machine off, or run "+
+				"using volume %s there: bring that node back into the swarm or power it off, or run "+
 				"`netctl node rm %[1]s` if the node has left the swarm",
 				n.Description.Hostname, volume)
 		}

@@ -62,8 +62,8 @@ func FailoverNote(now time.Time, v View, s *api.Service, t *api.Task) string {
 			n.Description.Hostname)
 	}
 	if peer := keptFor(v, s, t); peer != nil {
-		return fmt.Sprintf("kept on node %s, whose shoald is down, because a replacement could not reach %s: "+
-			"start shoald there, or drain the node", n.Description.Hostname, PeerName(peer))
+		return fmt.Sprintf("kept on node %s, which is down, because a replacement could not reach %s: "+
+			"bring the node back into the swarm, or drain it", n.Description.Hostname, PeerName(peer))
 	}
 	due := failoverAt(now, s, t, n)
 	if !t.ShouldRun() || !t.Alive() || !now.Before(due) {

@@ -55,3 +55,23 @@ func TestAdviceForDownTunnelNodeNamesPort(t *testing.T) {
 		}
 	}
 }
+
+// The managers cannot tell a stopped shoald from a shoald whose certificate has expired or whose address has changed.
+func TestAdviceForADownNodeLeadsToTheNodesOwnDiagnosis(t *testing.T) {
+	for _, edit := range []func(*api.Node){
+		func(*api.Node) {},
+		func(n *api.Node) { n.Tunneled = true },
+		func(n *api.Node) { n.ManagerStatus = &swarm.ManagerStatus{} },
+		func(n *api.Node) { n.Spec.Availability = swarm.NodeAvailabilityDrain },
+	} {
+		n := &api.Node{}
+		n.Status.State = swarm.NodeStateDown
+		edit(n)
+		if p := OfNode(now, n, nil).Problems[0]; !strings.Contains(p.Advice, "netctl status on that node") {
+			t.Errorf("%s: %s", p.Code, p.Advice)
+		}
+	}
+	if advice := problem.Lookup(problem.PeerUnreachable).Advice; strings.Contains(advice, "Start shoald") {
+		t.Errorf("the advice assumes that shoald is stopped: %s", advice)
+	}
+}

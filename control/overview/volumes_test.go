@@ -61,13 +61,13 @@ func TestVolumes(t *testing.T) {
 			w.storesOn("stay", w.h1)
 			w.runs(1, 500)
 			w.h1.Status.State, w.h1.DownSince = swarm.NodeStateDown, ago(100)
-		}, "error volume for 1m40s: …is down, but may still be running its tasks: start the node or its shoald, or " +
+		}, "error volume for 1m40s: …is down, but may still be running its tasks: bring it back into the swarm, or " +
 			"run `netctl node rm --force h1` if the node is lost or has left [h1]"},
 		{"daemon down", func(w *world) {
 			w.storesOn("stay", w.h1)
 			w.h1.Survivors = []string{w.runs(1, 500).ID}
 			w.h1.Status.State, w.h1.DownSince = swarm.NodeStateDown, ago(100)
-		}, "error volume for 1m40s: …and may no longer be running…start shoald on that node… [h1]"},
+		}, "error volume for 1m40s: …and may no longer be running…bring that node back… [h1]"},
 		{"node halted", func(w *world) {
 			w.storesOn("stay", w.h1)
 			w.runs(1, 500)

@@ -5,7 +5,7 @@ import "shoal/control/api/labels"
 // Advice that several codes share.
 const (
 	needsQuorum   = "The swarm needs more than half of its managers to be available."
-	checkMachine  = "Check that the machine is up, that its network works, and that shoald is running."
+	checkMachine  = "Check that the machine is up and that its network works. " + askNode
 	repairDisk    = "Free disk space on the manager, or repair its disk. The manager then recovers automatically."
 	removeIfLost  = checkMachine + " If the node is permanently lost, remove it."
 	removeNode    = "To do so, run docker node rm {node-id}"
@@ -34,6 +34,9 @@ const (
 	failOver = "If the data is lost, run netctl volume failover {copy}. This loses the writes since the standby copy."
 	limitJob = "Check the logs (docker service logs {service}). To stop runs that hang, set a time limit: docker " +
 		"service update --label-add " + labels.JobTimeout + "=DURATION {service}"
+	// The managers cannot tell these causes apart.
+	askNode = "Run netctl status on that node to see whether shoald is stopped, its certificate has expired, or its " +
+		"address has changed."
 	reviewDenials = "Review them with netctl allow refused. To enforce the policy, "
 )
 
@@ -93,6 +96,8 @@ var (
 
 // Conditions that nodes report.
 var (
+	WorkerExcluded = define("worker-excluded", KindNode, Error, "This worker cannot participate in the swarm",
+		"If the worker joins again, remove its old entry with docker node rm --force on a manager.")
 	SnapshotFailed = define("snapshot-failed", KindNode, Error, "Node {node} cannot save automatic snapshots",
 		repairDisk)
 	RaftWriteFailed = define("raft-write-failed", KindNode, Error, "Node {node} cannot store changes to the swarm",
@@ -237,7 +242,7 @@ var (
 		"Correct the label, or the address under ports in the stack file. Run ip address on a node to list its "+
 			"interfaces. The name of a floating address starts with @.")
 	PeerUnreachable = define("peer-unreachable", KindUnreachable, Error, "{tasks} cannot reach {peer}",
-		"Start shoald on {node}. Until then, that node does not learn the addresses of new tasks.")
+		"Bring {node} back into the swarm. Until then, it does not learn the addresses of new tasks. "+askNode)
 	AuthUnavailable = define("auth-unavailable", KindUnreachable, Error, "No client can sign in to {service}",
 		"Correct the label "+labels.HTTPAuth+", or the secret or service that it selects.")
 	AuthStopped = define("auth-stopped", KindUnreachable, Error, "No client can sign in to {service}",
@@ -277,7 +282,7 @@ var (
 	VolumeNodeDown = define("volume-node-down", KindVolume, Error,
 		"{service} is waiting for the node that stores its data", "", failOver)
 	VolumeDaemonDown = define("volume-daemon-down", KindVolume, Error,
-		"{service} is on a node whose shoald is down, and may no longer be running", "")
+		"{service} is on a node that is down, and may no longer be running", "")
 	VolumeUnavailable = define("volume-unavailable", KindVolume, Error,
 		"{tasks} {is|are} waiting for {its volume|their volumes}", "", failOver)
 	FilesReplaced = define("files-replaced", KindVolume, Notice,

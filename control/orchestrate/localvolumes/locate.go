@@ -161,14 +161,14 @@ func unavailable(v View, volume, nodeID string) string {
 			copyArgs(v, volume, nodeID), rejoinedAs(v, volume, n).ID)
 	case len(n.Survivors) > 0:
 		return fmt.Sprintf("%s is on node %s, whose address responds, so its tasks may still be running: "+
-			"start shoald on that node, or run `netctl node rm --force %[2]s` if the machine was replaced",
+			"bring that node back into the swarm, or run `netctl node rm --force %[2]s` if the machine was replaced",
 			what, host)
 	case n.MayRunTasks() && failoverAdvice(v, volume, nodeID) != "":
-		return fmt.Sprintf("%s is on node %s, which is down, but may still be running its tasks: start the node or "+
-			"its shoald, or %s", what, host, failoverAdvice(v, volume, nodeID))
+		return fmt.Sprintf("%s is on node %s, which is down, but may still be running its tasks: bring it back into "+
+			"the swarm, or %s", what, host, failoverAdvice(v, volume, nodeID))
 	case n.MayRunTasks():
-		return fmt.Sprintf("%s is on node %s, which is down, but may still be running its tasks: start the "+
-			"node or its shoald, or run `netctl node rm --force %[2]s` if the node is lost or has left", what, host)
+		return fmt.Sprintf("%s is on node %s, which is down, but may still be running its tasks: bring it back "+
+			"into the swarm, or run `netctl node rm --force %[2]s` if the node is lost or has left", what, host)
 	case n.Status.State != swarm.NodeStateReady:
 		return fmt.Sprintf("%s is on node %s, which is down: start the node, or %s", what, host,
 			replace(v, volume, nodeID))
