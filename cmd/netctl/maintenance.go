@@ -39,7 +39,10 @@ func rebootCommand(docker command.Cli) *cobra.Command {
 
 The command reboots the workers, the managers, and then the leader. It continues
 only when the node is healthy and the services have their tasks again, and it
-unlocks locked managers. It does not drain the nodes.`,
+unlocks locked managers. It does not drain the nodes.
+
+After a failure or an interruption, run the same command again. It skips the
+nodes that it has rebooted in the last 24 hours.`,
 		Example: `  netctl node reboot
   netctl node reboot node2 node3`,
 		ValidArgsFunction: cobra.NoFileCompletions,

@@ -183,9 +183,9 @@ func TestOnlyNewlyLostTasksStopAnUpgrade(t *testing.T) {
 		return []swarm.Service{{ID: "web", Meta: swarm.Meta{Version: swarm.Version{Index: version}},
 			ServiceStatus: &swarm.ServiceStatus{RunningTasks: running, DesiredTasks: 3}}}
 	}
-	expectError(t, checkServices(service(3, 1), service(2, 1)), "2 of 3")
+	expectError(t, checkServices(completeVersions(service(3, 1)), service(2, 1)), "2 of 3")
 	for name, before := range map[string][]swarm.Service{"failing": service(2, 2), "updated": service(3, 1)} {
-		if err := checkServices(before, service(2, 2)); err != nil {
+		if err := checkServices(completeVersions(before), service(2, 2)); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -89,18 +89,20 @@ func (u *upgrader) replace(ctx context.Context, srv *server, version string, rol
 		return fmt.Errorf("not changed, because %w", err)
 	}
 	files := []string{srv.packageName(version)}
-	var services []swarm.Service // a rollback must work while services are failing
+	var before serviceVersions // a rollback must work while services are failing
 	if !rollback {
 		var err error
 		if files, err = u.release.filesFor(srv.facts); err != nil {
 			return err
 		}
-		if services, err = u.listServices(ctx); err != nil {
+		services, err := u.listServices(ctx)
+		if err != nil {
 			return err
 		}
+		before = completeVersions(services)
 	}
 	u.printf("%s: installing %s", srv, version)
-	failure := u.installAndVerify(ctx, srv, files, services)
+	failure := u.installAndVerify(ctx, srv, files, before)
 	if failure == nil {
 		u.printf("%s: healthy", srv)
 		return nil
@@ -145,7 +147,7 @@ func (u *upgrader) checkOthers(ctx context.Context, srv *server) error {
 	return nil
 }
 
-func (u *upgrader) installAndVerify(ctx context.Context, srv *server, files []string, before []swarm.Service) error {
+func (u *upgrader) installAndVerify(ctx context.Context, srv *server, files []string, before serviceVersions) error {
 	return srv.install(ctx, files, u.Timeout, func(ctx context.Context) error {
 		if err := u.checkHealth(ctx, srv, before); err != nil || len(files) == 0 {
 			return err
@@ -162,7 +164,7 @@ func (u *upgrader) installAndVerify(ctx context.Context, srv *server, files []st
 }
 
 // checkHealth makes the checks of a manual upgrade, and unlocks a locked manager.
-func (u *upgrader) checkHealth(ctx context.Context, srv *server, before []swarm.Service) error {
+func (u *upgrader) checkHealth(ctx context.Context, srv *server, before serviceVersions) error {
 	info, err := srv.info(ctx)
 	if err == nil && info.Swarm.LocalNodeState == swarm.LocalNodeStateLocked {
 		if _, err := srv.Docker.SwarmUnlock(ctx, docker.SwarmUnlockOptions{Key: u.unlockKey}); err != nil {
@@ -215,19 +217,28 @@ func (u *upgrader) listServices(ctx context.Context) ([]swarm.Service, error) {
 	return list.Items, err
 }
 
-// checkServices fails if a service has lost tasks. It ignores jobs, and services that were changed in the meantime.
-func checkServices(before, now []swarm.Service) error {
-	complete := func(s swarm.Service) bool {
-		return s.ServiceStatus == nil || s.ServiceStatus.RunningTasks >= s.ServiceStatus.DesiredTasks
-	}
-	versions := map[string]swarm.Version{}
-	for _, s := range before {
-		if complete(s) && s.Spec.Mode.ReplicatedJob == nil && s.Spec.Mode.GlobalJob == nil {
+// serviceVersions maps the IDs of services to their versions.
+type serviceVersions map[string]swarm.Version
+
+func isComplete(s swarm.Service) bool {
+	return s.ServiceStatus == nil || s.ServiceStatus.RunningTasks >= s.ServiceStatus.DesiredTasks
+}
+
+// completeVersions returns the services that have all their tasks, without jobs.
+func completeVersions(services []swarm.Service) serviceVersions {
+	versions := serviceVersions{}
+	for _, s := range services {
+		if isComplete(s) && s.Spec.Mode.ReplicatedJob == nil && s.Spec.Mode.GlobalJob == nil {
 			versions[s.ID] = s.Version
 		}
 	}
+	return versions
+}
+
+// checkServices fails if a service has lost tasks. It ignores services that were changed in the meantime.
+func checkServices(before serviceVersions, now []swarm.Service) error {
 	for _, s := range now {
-		if version, was := versions[s.ID]; was && version == s.Version && !complete(s) {
+		if version, was := before[s.ID]; was && version == s.Version && !isComplete(s) {
 			return fmt.Errorf("service %s runs only %d of %d tasks", s.Spec.Name, s.ServiceStatus.RunningTasks,
 				s.ServiceStatus.DesiredTasks)
 		}

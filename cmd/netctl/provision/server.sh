@@ -226,14 +226,25 @@ step_uninstall() {
 	[ "$(readlink /usr/bin/docker)" != netctl ] || rm /usr/bin/docker
 }
 
-# A file in /run identifies the current boot. A reboot through logind would require D-Bus.
+# A file in /run identifies the current boot. A reboot through logind would require D-Bus. The input is the record for
+# step_rebooted.
 step_reboot() {
 	touch /run/netctl-rebooting
+	mkdir -p $cache
+	cat >$cache/reboot
 	echo rebooting
 	systemctl start --no-block --job-mode=replace-irreversibly reboot.target
 }
 
 step_booted() { [ ! -e /run/netctl-rebooting ] || fail "the server has not rebooted yet"; }
+
+# step_rebooted prints the record of step_reboot if the server has rebooted since. After a day, the user probably has a
+# new reason to reboot.
+step_rebooted() {
+	if [ -e $cache/reboot ] && [ ! -e /run/netctl-rebooting ]; then find $cache/reboot -mtime -1 -exec cat {} +; fi
+}
+
+step_forget_reboot() { rm -f $cache/reboot; }
 
 step_restarts() { systemctl show --value -p NRestarts shoald.service; }
 

@@ -2,7 +2,7 @@
 // runs the steps in server.sh as root, and calls each server's API through the same connection, so that join tokens and
 // unlock keys never appear on a command line.
 //
-// The package keeps no record of its progress. Each run reads the state of the servers and does what is missing. It
+// The package keeps no progress on this computer. Each run reads the state of the servers and does what is missing. It
 // never changes a firewall, and never deletes a volume.
 package provision
 
