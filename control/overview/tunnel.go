@@ -10,7 +10,9 @@ import (
 // ConnectivityCause returns the most fundamental reported reason why a node cannot exchange traffic, or "". The
 // problems of other nodes depend on it.
 func ConnectivityCause(n *api.Node) api.ProblemCode {
-	for _, code := range []api.ProblemCode{problem.BehindNAT, problem.TunnelFailed, problem.TunnelUnreachable} {
+	for _, code := range []api.ProblemCode{
+		problem.AddressLost, problem.BehindNAT, problem.TunnelFailed, problem.TunnelUnreachable,
+	} {
 		if slices.ContainsFunc(n.Capabilities.Conditions, func(c api.Condition) bool { return c.Code == code }) {
 			return code
 		}
@@ -21,6 +23,9 @@ func ConnectivityCause(n *api.Node) api.ProblemCode {
 // isSymptom reports whether a ConnectivityCause explains a condition of n. The cause belongs to n, or to the peer whose
 // ID or data path address is the condition's Object.
 func (f *Findings) isSymptom(n *api.Node, c api.Condition, nodes func() []*api.Node) bool {
+	if c.Code == problem.NetworkSetupFailed || c.Code == problem.LinkLossy {
+		return ConnectivityCause(n) == problem.AddressLost
+	}
 	if c.Code != problem.DataPathBroken && c.Code != problem.TunnelUnreachable {
 		return false
 	}
@@ -37,5 +42,6 @@ func (f *Findings) isSymptom(n *api.Node, c api.Condition, nodes func() []*api.N
 	if c.Code == problem.TunnelUnreachable {
 		return failed
 	}
-	return slices.Contains(causes, problem.BehindNAT) || tunneled && (failed || causes[0] == problem.TunnelUnreachable)
+	return slices.Contains(causes, problem.AddressLost) || slices.Contains(causes, problem.BehindNAT) ||
+		tunneled && (failed || causes[0] == problem.TunnelUnreachable)
 }

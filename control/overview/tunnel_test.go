@@ -13,7 +13,7 @@ import (
 
 func TestConnectivityCauseReplacesSymptoms(t *testing.T) {
 	type codes = []api.ProblemCode
-	broken, nat := problem.DataPathBroken, problem.BehindNAT
+	broken, nat, lost := problem.DataPathBroken, problem.BehindNAT, problem.AddressLost
 	failed, noPath := problem.TunnelFailed, problem.TunnelUnreachable
 	for name, c := range map[string]struct {
 		tunneled        bool
@@ -25,7 +25,10 @@ func TestConnectivityCauseReplacesSymptoms(t *testing.T) {
 		"no path":         {true, codes{broken, noPath}, codes{noPath}, codes{noPath}},
 		"failed":          {true, codes{broken, noPath, failed}, nil, codes{failed}},
 		"peer failed":     {true, codes{broken, noPath}, codes{failed}, nil},
-		"ordinary pair":   {false, codes{broken, failed}, nil, codes{broken, failed}},
+		"renumbered":      {false, codes{broken, problem.NetworkSetupFailed, problem.LinkLossy, lost}, nil, codes{lost}},
+		"peer renumbered": {false, codes{broken, problem.NetworkSetupFailed}, codes{lost},
+			codes{problem.NetworkSetupFailed}},
+		"ordinary pair": {false, codes{broken, failed}, nil, codes{broken, failed}},
 	} {
 		node := func(id, other string, reported codes) *api.Node {
 			n := &api.Node{}

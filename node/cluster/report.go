@@ -35,6 +35,9 @@ func (s source) Node() api.NodeReport {
 	if message := s.m.natProblem(); message != "" {
 		addCondition(&r, api.Condition{Code: problem.BehindNAT, Message: message})
 	}
+	if lost := s.m.node.lostAddress(); lost != nil { // the session survives, because it can use any source address
+		addCondition(&r, api.Condition{Code: problem.AddressLost, Object: lost.lost.String(), Message: lost.Error()})
+	}
 	if condition := s.m.snapshotProblem.Load(); condition != nil {
 		addCondition(&r, *condition)
 	}

@@ -116,17 +116,29 @@ func (n *Node) Supervise(ctx context.Context) {
 }
 
 // hasMoved reports whether the member must restart with other addresses. A member whose address is missing without a
-// replacement keeps running, because the address may return. `docker info` shows the problem meanwhile.
+// replacement keeps running, because the address may return. The node reports the problem meanwhile.
 func (n *Node) hasMoved(m *member) bool {
 	state := m.joinState()
 	current, err := currentAddrs(&state)
 	n.mu.Lock()
-	defer n.mu.Unlock()
-	if err != nil && n.addrErr == nil {
+	changed := (err == nil) != (n.addrErr == nil)
+	n.addrErr = err
+	n.mu.Unlock()
+	if changed && err != nil {
 		n.cfg.Logger.Error("failed to find the node's address", "error", err)
 	}
-	n.addrErr = err
+	if changed {
+		m.reportSoon()
+	}
 	return err == nil && !current.sameAddrs(&state)
+}
+
+// lostAddress returns nil unless hasMoved has found an address of the running member to be missing.
+func (n *Node) lostAddress() *addressError {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	lost, _ := errors.AsType[*addressError](n.addrErr)
+	return lost
 }
 
 // beginResume marks the node as busy, unless a user's request has changed its membership. m is the expected member, nil
