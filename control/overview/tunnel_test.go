@@ -25,7 +25,8 @@ func TestConnectivityCauseReplacesSymptoms(t *testing.T) {
 		"no path":         {true, codes{broken, noPath}, codes{noPath}, codes{noPath}},
 		"failed":          {true, codes{broken, noPath, failed}, nil, codes{failed}},
 		"peer failed":     {true, codes{broken, noPath}, codes{failed}, nil},
-		"renumbered":      {false, codes{broken, problem.NetworkSetupFailed, problem.LinkLossy, lost}, nil, codes{lost}},
+		"renumbered": {false, codes{broken, problem.NetworkSetupFailed, problem.LinkLossy, lost}, nil,
+			codes{lost}},
 		"peer renumbered": {false, codes{broken, problem.NetworkSetupFailed}, codes{lost},
 			codes{problem.NetworkSetupFailed}},
 		"ordinary pair": {false, codes{broken, failed}, nil, codes{broken, failed}},
@@ -73,8 +74,5 @@ func TestAdviceForADownNodeLeadsToTheNodesOwnDiagnosis(t *testing.T) {
 		if p := OfNode(now, n, nil).Problems[0]; !strings.Contains(p.Advice, "netctl status on that node") {
 			t.Errorf("%s: %s", p.Code, p.Advice)
 		}
-	}
-	if advice := problem.Lookup(problem.PeerUnreachable).Advice; strings.Contains(advice, "Start shoald") {
-		t.Errorf("the advice assumes that shoald is stopped: %s", advice)
 	}
 }

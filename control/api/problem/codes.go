@@ -326,7 +326,7 @@ var (
 		"The data is copied, but a failover requires that you resolve this first.")
 	StandbyTargetDown = define("standby-target-down", KindVolume, Notice,
 		"The standby copy of {volume} is on {target}, which is down",
-		"Start the node. Otherwise, Shoal selects another node after 10 minutes.")
+		"Bring the node back into the swarm. Otherwise, Shoal selects another node after 10 minutes.")
 	StandbyLate = define("standby-late", KindVolume, Error, "The standby copy of {volume} is overdue",
 		"To try again now, run netctl volume sync {copy}. If a round needs more time, increase the service label "+
 			"shoal.volume.standby.")
@@ -368,7 +368,7 @@ var (
 	RuntimeFailure = define("runtime-failure", KindWaiting, Error, "{tasks} cannot start because of a node failure",
 		"Check containerd on that node (systemctl status containerd), or drain the node.")
 	OnlyNodeDown = define("only-node-down", KindWaiting, Error, "{tasks} cannot run on another node",
-		"Start {node}, change the service's constraints, or make another node satisfy them.")
+		"Bring {node} back into the swarm, change the service's constraints, or make another node satisfy them.")
 	NetworkFull = define("network-full", KindWaiting, Error, "{tasks} cannot get an IP address",
 		"Run fewer tasks on that network, or move the service to a network with a larger subnet.")
 	DependencyStarting = define("dependency-starting", KindWaiting, Notice, "{service} is waiting for another service",

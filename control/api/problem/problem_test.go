@@ -103,3 +103,14 @@ func TestExpandLeavesValuesAsText(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+// A node whose certificate has expired is down although its machine and its shoald are running.
+func TestNoAdviceAssumesThatADownNodeIsStopped(t *testing.T) {
+	for _, d := range definitions {
+		for _, words := range []string{"Start shoald", "Start {node}", "Start the node"} {
+			if strings.Contains(d.Advice, words) {
+				t.Errorf("%s: %s", d.Code, d.Advice)
+			}
+		}
+	}
+}
