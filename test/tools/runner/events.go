@@ -160,7 +160,7 @@ func missingFeature(output []string) string {
 // result returns the result of a step whose command ended with err.
 func (c *collector) result(s Step, err error) Result {
 	r := Result{Suite: s.Suite, Step: s.Name, Passed: c.passed, Cached: c.cached, Skips: c.skips}
-	r.Attributes, r.LongestPackage = c.attributes, c.longest
+	r.Attributes, r.LongestPackage, r.Timeout = c.attributes, c.longest, s.Timeout
 	for _, id := range c.failed {
 		repeat := s.Command
 		if s.Repeat != nil {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"os"
 	"regexp"
 	"slices"
@@ -19,6 +20,8 @@ type goTest struct {
 	Packages  []string
 	// Cached permits results from Go's test cache.
 	Cached bool
+	// Timeout replaces packageTimeout.
+	Timeout time.Duration
 }
 
 // lessGC saves the compiler and the unit tests about a fifth of their CPU time.
@@ -52,7 +55,8 @@ func (g goTest) step(name string) Step {
 	if strings.Contains(g.Flags, "-tags lab") || strings.Contains(g.Flags, "-race") {
 		testGC, compilerGC = "", "-toolexec 'env "+lessGC+"'"
 	}
-	command := []string{env, testGC, "go test -json -vet=off -timeout", packageTimeout.String(), g.Flags, compilerGC}
+	timeout := cmp.Or(g.Timeout, packageTimeout)
+	command := []string{env, testGC, "go test -json -vet=off -timeout", timeout.String(), g.Flags, compilerGC}
 	// The property tests read their seed before the cache records which variables a test reads.
 	if !g.Cached || os.Getenv("RAPID_SEED") != "" {
 		command = append(command, "-count=1")
@@ -68,14 +72,15 @@ func (g goTest) step(name string) Step {
 		tests.path = g.Packages[0]
 	}
 	return Step{
-		Name: name, Command: words(append(command, g.Packages...)...), Tests: []selection{tests},
+		Name: name, Command: words(append(command, g.Packages...)...), Tests: []selection{tests}, Timeout: timeout,
 		Repeat: func(pkg, test string) string {
-			return words(env, "go test -count=1", g.Flags, "-run", quote(testPattern(test)), relative(pkg))
+			return words(env, "go test -count=1 -timeout", timeout.String(), g.Flags, "-run", quote(testPattern(test)),
+				relative(pkg))
 		},
 	}
 }
 
-// separately returns a command that runs go test once for each test, so that they do not share packageTimeout.
+// separately returns a command that runs go test once for each test, so that they do not share a timeout.
 func (g goTest) separately(tests []string) string {
 	var commands []string
 	for _, test := range tests {

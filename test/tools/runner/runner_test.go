@@ -25,7 +25,7 @@ func TestMain(m *testing.M) {
 
 func TestResult(t *testing.T) {
 	step := goTest{Flags: "-tags lab", Packages: []string{"./p"}}.step("p")
-	const repeat = "CGO_ENABLED=0 SHOAL_OPTIONAL=,${SHOAL_OPTIONAL:-} go test -count=1 -tags lab -run "
+	const repeat = "CGO_ENABLED=0 SHOAL_OPTIONAL=,${SHOAL_OPTIONAL:-} go test -count=1 -timeout 15m0s -tags lab -run "
 	exit := errors.New("exit status 1")
 	for name, row := range map[string]struct {
 		output   string

@@ -37,6 +37,8 @@ type Step struct {
 	// slot. Their result must not depend on real time.
 	Nice  int
 	Needs Needs
+	// Timeout is the timeout of go test in Command, or 0 if it has none.
+	Timeout time.Duration
 	// Tests are the selections in Command. The step fails if a part of them matches no test.
 	Tests []selection
 	// When reports whether make check runs the step. A divisible step has Narrow instead, which returns the part to

@@ -25,6 +25,8 @@ type Result struct {
 	Elapsed time.Duration
 	// LongestPackage is the longest run of a package that passed, without the time to compile it.
 	LongestPackage time.Duration
+	// Timeout is the limit for LongestPackage, or 0.
+	Timeout time.Duration
 	// CPU is the CPU time of the step's processes and containers.
 	CPU time.Duration
 }
@@ -96,9 +98,9 @@ func summarize(w io.Writer, results []Result, leftovers []string, elapsed time.D
 		fmt.Fprintln(w, "Skipped tests need:", strings.Join(features, ", "))
 	}
 	for _, r := range results {
-		if r.LongestPackage > packageTimeout*2/3 {
+		if r.Timeout > 0 && r.LongestPackage > r.Timeout*2/3 {
 			fmt.Fprintf(w, "Warning: %s %s took %s of its timeout of %s: split the step in test/tools/runner\n",
-				r.Suite, r.Step, r.LongestPackage, packageTimeout)
+				r.Suite, r.Step, r.LongestPackage, r.Timeout)
 		}
 	}
 	for _, process := range leftovers {

@@ -55,7 +55,7 @@ func TestSummaryWarnsBeforeAPackageTimesOut(t *testing.T) {
 			t.Fatal(err)
 		}
 		var summary strings.Builder
-		passed := summarize(&summary, []Result{c.result(Step{}, nil)}, nil, time.Hour)
+		passed := summarize(&summary, []Result{c.result(goTest{}.step("p"), nil)}, nil, time.Hour)
 		if !passed || strings.Contains(summary.String(), "of its timeout") != want {
 			t.Errorf("after %s, the summary is:\n%s", elapsed, &summary)
 		}
