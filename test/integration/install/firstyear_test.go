@@ -7,11 +7,9 @@ import (
 	"fmt"
 	"path/filepath"
 	"regexp"
-	"testing"
 	"time"
 
 	"shoal/test/framework/labtest"
-	"shoal/test/framework/servers"
 )
 
 // awaits repeats a netctl command until its output matches a pattern.
@@ -46,10 +44,9 @@ func (o operator) ignoresLoadOfHost() {
 	}
 }
 
-// TestLabFirstYear replaces, reboots, removes and restores servers, each with one command of the manual.
-func TestLabFirstYear(t *testing.T) {
-	o := newOperator(t, "10.94.63", 3)
-	install := "install --packages " + filepath.Dir(servers.CurrentPackage(t))
+// testFirstYear replaces, reboots, removes and restores servers, each with one command of the manual.
+func testFirstYear(o operator, packages string) {
+	t, install := o.t, "install --packages "+packages
 	all := fmt.Sprintf(" root@%s root@%s root@%s", o.Hosts[0], o.Hosts[1], o.Hosts[2])
 	const roles = "node ls --format {{.Hostname}},{{.Status}},{{if.ManagerStatus}}manager{{end}}"
 	const threeManagers = `^(server\d,Ready,manager\n){3}$`
@@ -95,4 +92,5 @@ func TestLabFirstYear(t *testing.T) {
 			return err
 		})
 	}
+	o.succeeds("service rm web db", "")
 }

@@ -8,16 +8,15 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
-	"testing"
 	"time"
 
 	"shoal/test/framework/labtest"
 	"shoal/test/framework/servers"
 )
 
-func TestLabInstall(t *testing.T) {
-	o := newOperator(t, "10.94.61", 4)
-	packages := filepath.Dir(servers.CurrentPackage(t))
+// testInstall installs three managers and a tunnel node, through firewalls and interruptions.
+func testInstall(o operator, packages string) {
+	t := o.t
 	install := fmt.Sprintf("install --packages %s anna@%s admin@%s root@%s", packages,
 		o.Hosts[0], o.Hosts[1], o.Hosts[2])
 
@@ -74,6 +73,11 @@ func TestLabInstall(t *testing.T) {
 	if !strings.Contains(journal, "COMMAND=") || regexp.MustCompile("SWMTKN|"+servers.Password).MatchString(journal) {
 		t.Errorf("the journal lacks sudo's commands, or contains a secret:\n%s", journal)
 	}
+
+	o.succeeds("ui unshare", "")
+	o.succeeds("service rm web", "")
+	o.succeeds("uninstall root@"+o.Hosts[3], "is uninstalled")
+	o.on(o.Hosts[1], "ufw disable")
 }
 
 // failedJoinLeavesNoNode adds a server that the firewall of the second manager admits only to the control port.

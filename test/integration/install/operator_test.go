@@ -22,14 +22,17 @@ import (
 // operator is a person with a computer and some servers.
 type operator struct {
 	*servers.Group
-	t    *testing.T
-	home string
+	// Hosts lists the servers of the group that the operator uses.
+	Hosts []string
+	t     *testing.T
+	home  string
 	// dir is the working directory of commands. It is empty for the directory of the test.
 	dir string
 }
 
 func newOperator(t *testing.T, subnet string, count int) operator {
-	return operator{servers.Start(t, servers.Config{Subnet: subnet, Count: count}), t, t.TempDir(), ""}
+	group := servers.Start(t, servers.Config{Subnet: subnet, Count: count})
+	return operator{Group: group, Hosts: group.Hosts, t: t, home: t.TempDir()}
 }
 
 func (o operator) command(program string, args ...string) *exec.Cmd {

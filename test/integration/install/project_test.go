@@ -15,12 +15,10 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"testing"
 	"time"
 
 	"shoal/test/framework/labtest"
 	"shoal/test/framework/load"
-	"shoal/test/framework/servers"
 )
 
 const deployShop = "stack deploy shop"
@@ -33,11 +31,10 @@ type shop struct {
 	acknowledged []string
 }
 
-// TestLabProject deploys an ordinary Compose project from a computer that shares no files with the servers.
-func TestLabProject(t *testing.T) {
-	s := &shop{operator: newOperator(t, "10.94.64", 3)}
-	s.succeeds("install --packages "+filepath.Dir(servers.CompletePackage(t))+" root@"+strings.Join(s.Hosts, " root@"),
-		"managers: 3")
+// testProject deploys an ordinary Compose project from a computer that shares no files with the servers.
+func testProject(o operator, packages string) {
+	t, s := o.t, &shop{operator: o}
+	s.succeeds("install --packages "+packages+" root@"+strings.Join(s.Hosts, " root@"), "managers: 3")
 	for _, image := range []string{"nginx.tar", "postgres.tar"} {
 		s.succeeds("load -i "+filepath.Join(labtest.Cache(t), "stacks", image), "Loaded")
 	}

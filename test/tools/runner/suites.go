@@ -235,6 +235,8 @@ var ownSuite = []string{
 var lightPackages = regexp.MustCompile(`^\./(dataplane/|overlay/|node/(freezer|plan|resolver|volume|vrrp)$|` +
 	`packaging$|test/integration/crash$)`)
 
+const installTests = "./test/integration/install"
+
 // integrationSteps returns one step for each other package that has tests with the build tag lab. The step runs only
 // those tests, because the suite unit runs the others.
 func integrationSteps() (steps []Step, err error) {
@@ -253,12 +255,15 @@ func integrationSteps() (steps []Step, err error) {
 			continue
 		}
 		all := labTest(dir).with(fixedSeed)
+		if dir == installTests {
+			all.Timeout = 2 * packageTimeout // TestLabCluster has three long parts
+		}
 		step := all.only(anyOf(tests)).step(p.dir()).when(onLabTests(p.dir()))
 		if lightPackages.MatchString(dir) {
 			step = light(step)
 		}
 		switch dir {
-		case "./test/integration/install":
+		case installTests:
 			// Each test takes minutes. The tests run in sequence, because their servers share the host's limits, such
 			// as fs.inotify.max_user_instances.
 			step.Command = all.separately(tests)
