@@ -16,6 +16,7 @@ import (
 const usage = `usage: prebuild WHAT
 
   releases          the programs of the releases that tests compare with or upgrade from
+  netctl            the netctl of release 5, for the test of Content Trust
   package           the Debian package of the previous protocol version
   bookworm, trixie  the image of the empty servers`
 
@@ -37,6 +38,9 @@ func run(ctx context.Context, what string) error {
 			}
 		}
 		return nil
+	case "netctl":
+		_, err := labtest.Releases[4].Build(ctx, "netctl")
+		return err
 	case "package":
 		_, err := servers.ReleasedPackage(ctx, labtest.PreviousProtocol())
 		return err

@@ -67,6 +67,7 @@ var areas = map[string][]string{
 	"test/integration/policy":   {"dataplane/netpolicy", "node/allowlist", "node/denials"},
 	"test/integration/ports":    {"overlay/fastpath", "dataplane/hostrules", "dataplane/ruleset"},
 	"test/integration/powercut": {"control/raftstore", "internal/durable"},
+	"test/integration/trust":    {"cmd/netctl/trust", "cmd/netctl/contenttrust.go"},
 	"test/integration/tunnel":   {"node/tunnel", "overlay/nodetunnel", "overlay/wireguard"},
 	"test/integration/tutorial": {"docs/getting-started/tutorial.md", "docs/operations/backup-and-recovery.md",
 		"examples/tutorial"},

@@ -274,6 +274,8 @@ func integrationSteps() (steps []Step, err error) {
 			step = step.needs("run standby", "build")
 		case "./test/integration/patroni":
 			step = step.needs("run patroni", "build")
+		case "./test/integration/trust":
+			step = step.needs("run trust", "build builder prebuild-netctl")
 		case "./test/integration/tutorial":
 			step = step.needs("run servers tutorial", "build builder prebuild-bookworm")
 		}

@@ -1,0 +1,2 @@
+// Package trust tests Docker Content Trust with Debian's Notary server and registry.
+package trust
