@@ -79,7 +79,7 @@ func (o *adoption) run(ctx context.Context, docker command.Cli) error {
 	// A terminal or a pipe that closes must not end the program while containers are stopped.
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGHUP, syscall.SIGPIPE)
 	defer stop()
-	other, err := dockerdAt(o.dockerd)
+	other, err := dockerdAt(ctx, o.dockerd)
 	if err != nil {
 		return err
 	}
@@ -115,12 +115,12 @@ func (o *adoption) run(ctx context.Context, docker command.Cli) error {
 }
 
 // dockerdAt returns a client for the value of --dockerd.
-func dockerdAt(socket string) (*client.Client, error) {
+func dockerdAt(ctx context.Context, socket string) (*client.Client, error) {
 	host := input.Trim(socket)
 	if strings.HasPrefix(host, "/") {
 		host = "unix://" + host
 	}
-	c, err := client.New(client.WithHost(host))
+	c, err := transfer.Connect(ctx, client.WithHost(host))
 	if err != nil {
 		return nil, fmt.Errorf("invalid --dockerd, expected a socket such as unix:///var/run/docker.sock: %w", err)
 	}

@@ -92,7 +92,7 @@ func (o *migration) run(ctx context.Context, docker command.Cli) error {
 	// A terminal or a pipe that closes must not end the program while services are stopped.
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGHUP, syscall.SIGPIPE)
 	defer stop()
-	dockerd, err := dockerdAt(o.dockerd)
+	dockerd, err := dockerdAt(ctx, o.dockerd)
 	if err != nil {
 		return err
 	}

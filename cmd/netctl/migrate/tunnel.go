@@ -128,10 +128,10 @@ func (a *migrator) reach(ctx context.Context, n swarm.Node) (*machine, error) {
 	if err != nil {
 		return nil, err
 	}
-	if node.dockerd, err = tunnel(a.Shoal, id, "/dockerd/"+path.Base(a.NodeSocket)); err != nil {
+	if node.dockerd, err = tunnel(ctx, a.Shoal, id, "/dockerd/"+path.Base(a.NodeSocket)); err != nil {
 		return nil, err
 	}
-	node.shoal, err = tunnel(a.Shoal, id, "/shoal.sock")
+	node.shoal, err = tunnel(ctx, a.Shoal, id, "/shoal.sock")
 	return node, err
 }
 
@@ -161,7 +161,7 @@ func (node *machine) read(ctx context.Context) (theirs, own *transfer.Host, err 
 }
 
 // tunnel returns a client for a socket in a task of the courier.
-func tunnel(shoal client.APIClient, containerID, socket string) (client.APIClient, error) {
+func tunnel(ctx context.Context, shoal client.APIClient, containerID, socket string) (client.APIClient, error) {
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		exec, err := shoal.ExecCreate(ctx, containerID, client.ExecCreateOptions{AttachStdin: true,
 			AttachStdout: true, Cmd: []string{transfer.ProgramPath, "--host", "unix://" + socket, "system",
@@ -185,5 +185,5 @@ func tunnel(shoal client.APIClient, containerID, socket string) (client.APIClien
 		}()
 		return near, nil
 	}
-	return client.New(client.WithHost("unix://"+socket), client.WithDialContext(dial))
+	return transfer.Connect(ctx, client.WithHost("unix://"+socket), client.WithDialContext(dial))
 }
