@@ -1,13 +1,10 @@
 package main
 
 import (
-	"cmp"
-	"encoding/csv"
 	"errors"
 	"strings"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 )
 
 const trustFlag = "disable-content-trust"
@@ -39,8 +36,7 @@ func keepReleasedFlags(root *cobra.Command) {
 		"image build", "service create", "service update"}
 	wrapCommands(root, showKeptFlags, append(verifying, "container commit")...)
 	wrapCommands(root, rejectKernelMemory, "container update")
-	wrapCommands(root, acceptReleasedMounts, "run", "container run", "container create", "service create",
-		"service update")
+	keepReleasedValues(root)
 }
 
 func showKeptFlags(cmd *cobra.Command, next runFunc) runFunc {
@@ -63,37 +59,4 @@ func rejectKernelMemory(cmd *cobra.Command, next runFunc) runFunc {
 		}
 		return next(cmd, args)
 	}
-}
-
-func acceptReleasedMounts(cmd *cobra.Command, next runFunc) runFunc {
-	f := cmp.Or(cmd.Flags().Lookup("mount"), cmd.Flags().Lookup("mount-add"))
-	original := f.Value
-	f.Value = releasedMount{original}
-	return func(cmd *cobra.Command, args []string) error {
-		f.Value = original // docker/cli asserts the type
-		return next(cmd, args)
-	}
-}
-
-// releasedMount is a mount flag that also accepts bind-nonrecursive and empty text options, such as "source=".
-type releasedMount struct{ pflag.Value }
-
-// Set implements pflag.Value.
-func (m releasedMount) Set(value string) error {
-	fields, err := csv.NewReader(strings.NewReader(value)).Read()
-	if err != nil {
-		return m.Value.Set(value)
-	}
-	var quoted []string
-	for _, field := range fields {
-		switch strings.ToLower(field) {
-		case "bind-nonrecursive", "bind-nonrecursive=true", "bind-nonrecursive=1":
-			field = "bind-recursive=disabled"
-		case "bind-nonrecursive=false", "bind-nonrecursive=0", "source=", "src=", "consistency=", "bind-propagation=",
-			"volume-subpath=", "volume-driver=", "volume-label=", "volume-opt=", "image-subpath=":
-			continue
-		}
-		quoted = append(quoted, `"`+strings.ReplaceAll(field, `"`, `""`)+`"`)
-	}
-	return m.Value.Set(strings.Join(quoted, ","))
 }

@@ -7,8 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
+	"reflect"
 	"strings"
+	"text/template"
 
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
@@ -22,15 +23,12 @@ import (
 // templateError is Docker's exit code for an invalid template.
 const templateError = 64
 
-var (
-	imageSizeJSON = regexp.MustCompile(`"Size":("[^"]*"),"Tag":"[^"]*","UniqueSize":"[^"]*"`)
-	commitJSON    = regexp.MustCompile(`Commit":\{"ID":("[^"]+")`)
-)
-
 // keepReleasedOutput restores the released JSON and template fields that docker/cli 29 removes or changes.
 func keepReleasedOutput(docker *command.DockerCli, root *cobra.Command) {
 	o := releasedOutput{docker}
-	wrapCommands(root, o.inspect, "inspect", "container inspect", "image inspect", "network inspect", "service inspect")
+	wrapCommands(root, o.inspect, "inspect", "container inspect", "image inspect", "network inspect", "service inspect",
+		"node inspect", "volume inspect")
+	wrapCommands(root, o.version, "version")
 	wrapCommands(root, o.events, "events", "system events")
 	wrapCommands(root, o.info, "info", "system info")
 	wrapCommands(root, o.virtualSize, "images", "image ls", "system df")
@@ -46,12 +44,16 @@ func (o releasedOutput) eachLine(cmd *cobra.Command, args []string, next runFunc
 ) error {
 	ctx, cancel := context.WithCancel(cmd.Context())
 	defer cancel()
+	defer cmd.SetContext(cmd.Context())
 	cmd.SetContext(ctx)
 	w := &lineFilter{out: o.docker.Out(), show: show, cancel: cancel}
 	if err := errors.Join(cmd.Flags().Set("format", format), command.WithOutputStream(w)(o.docker)); err != nil {
 		return err
 	}
 	err := next(cmd, args)
+	if restoreErr := command.WithOutputStream(w.out)(o.docker); restoreErr != nil {
+		return restoreErr
+	}
 	if len(w.pending) > 0 && w.err == nil {
 		w.err = show(w.out, w.pending)
 	}
@@ -104,7 +106,11 @@ func (o releasedOutput) inspect(_ *cobra.Command, next runFunc) runFunc {
 			failures := json.Unmarshal(line, &objects)
 			inspector := inspect.NewTemplateInspector(out, tmpl)
 			for _, raw := range objects {
-				object, err := decodeReleased(raw)
+				var object any
+				t, err := objectType(raw)
+				if err == nil {
+					object, err = decodeReleased(raw, t, tmpl)
+				}
 				if err == nil {
 					err = inspector.Inspect(object, raw)
 				}
@@ -115,21 +121,20 @@ func (o releasedOutput) inspect(_ *cobra.Command, next runFunc) runFunc {
 	}
 }
 
-func (o releasedOutput) info(_ *cobra.Command, next runFunc) runFunc {
-	return func(cmd *cobra.Command, args []string) error {
-		format := templateOf(cmd)
-		tmpl, err := templates.Parse(format + "{{println}}")
-		if err != nil || format == "" || strings.Contains(format, ".Client") { // client fields need no daemon
-			return next(cmd, args)
+// decodeReleased decodes JSON of type t for a template. A map would not suffice, because templates use Go's field
+// names, such as ID for "Id", and fields that the JSON omits. A template can also print a whole struct, so the struct
+// has the newer fields only if the template needs them or prints JSON.
+func decodeReleased(raw []byte, t reflect.Type, tmpl *template.Template) (object any, err error) {
+	printsJSON := tmpl.Tree != nil && strings.Contains(tmpl.Root.String(), "json")
+	for _, newer := range []bool{printsJSON, !printsJSON} {
+		decoded := reflect.New(releasedType(t, newer))
+		err = json.Unmarshal(raw, decoded.Interface())
+		object = decoded.Elem().Interface()
+		if err != nil || tmpl.Execute(io.Discard, object) == nil {
+			break
 		}
-		return o.eachLine(cmd, args, next, "json", func(out io.Writer, line []byte) error {
-			info, err := decodeReleased(commitJSON.ReplaceAll(line, []byte(`$0,"Expected":$1`)))
-			if err != nil {
-				return err
-			}
-			return tmpl.Execute(out, info)
-		})
 	}
+	return object, err
 }
 
 // releasedEvent is an event of API 1.51.
@@ -138,6 +143,11 @@ type releasedEvent struct {
 	ID     string `json:"id,omitempty"`
 	From   string `json:"from,omitempty"`
 	events.Message
+}
+
+// String returns the text of the template {{.}}, in which the fields of Message are not nested.
+func (e releasedEvent) String() string {
+	return fmt.Sprintf("{%s %s %s %s", e.Status, e.ID, e.From, fmt.Sprint(e.Message)[1:])
 }
 
 func (o releasedOutput) events(_ *cobra.Command, next runFunc) runFunc {
@@ -162,36 +172,5 @@ func (o releasedOutput) events(_ *cobra.Command, next runFunc) runFunc {
 			}
 			return tmpl.Execute(out, e)
 		})
-	}
-}
-
-// virtualSize offers an image's Size as VirtualSize too.
-func (o releasedOutput) virtualSize(_ *cobra.Command, next runFunc) runFunc {
-	return func(cmd *cobra.Command, args []string) error {
-		format := strings.ReplaceAll(cmd.Flag("format").Value.String(), ".VirtualSize", ".Size")
-		if format == "" {
-			return next(cmd, args)
-		}
-		return o.eachLine(cmd, args, next, format, func(out io.Writer, line []byte) error {
-			_, err := out.Write(imageSizeJSON.ReplaceAll(line, []byte(`$0,"VirtualSize":$1`)))
-			return err
-		})
-	}
-}
-
-// images selects the table with the columns REPOSITORY and TAG, and includes untagged images. --all adds nothing else,
-// because shoald lists no intermediate images.
-func (o releasedOutput) images(cmd *cobra.Command, next runFunc) runFunc {
-	cmd.Flag("all").Usage = "Show all images (always enabled)"
-	return func(cmd *cobra.Command, args []string) error {
-		err := cmd.Flags().Set("all", "true")
-		if templateOf(cmd) == "" && cmd.Flag("tree").Value.String() == "false" &&
-			cmd.Flag("quiet").Value.String() == "false" {
-			err = errors.Join(err, cmd.Flags().Set("format", cmp.Or(o.docker.ConfigFile().ImagesFormat, "table")))
-		}
-		if err != nil {
-			return err
-		}
-		return next(cmd, args)
 	}
 }

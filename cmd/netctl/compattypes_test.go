@@ -1,12 +1,16 @@
 package main
 
-import "testing"
+import (
+	"reflect"
+	"testing"
+)
 
-// TestEveryObjectHasReleasedType detects a change of Docker's types for which reflect.StructOf panics.
-func TestEveryObjectHasReleasedType(t *testing.T) {
-	for field := range objectsByField {
-		if _, err := decodeReleased([]byte(`{"` + field + `":null}`)); err != nil {
-			t.Errorf("%s: %v", field, err)
+// TestEveryObjectHasReleasedType detects a change of Docker's types for which releasedType panics.
+func TestEveryObjectHasReleasedType(*testing.T) {
+	for _, newer := range []bool{false, true} {
+		releasedType(infoType, newer)
+		for _, candidate := range objectsByField {
+			releasedType(reflect.TypeOf(candidate.object), newer)
 		}
 	}
 }

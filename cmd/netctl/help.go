@@ -3,6 +3,7 @@ package main
 import (
 	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -55,7 +56,11 @@ func setUpHelp(root *cobra.Command) {
 }
 
 func removeDockerLinks(cmd *cobra.Command) {
-	cmd.Flags().VisitAll(func(f *pflag.Flag) { f.Usage = dockerLink.ReplaceAllString(f.Usage, "") })
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		if strings.Contains(f.Usage, "https://") { // every start of netctl visits all flags
+			f.Usage = dockerLink.ReplaceAllString(f.Usage, "")
+		}
+	})
 	for _, sub := range cmd.Commands() {
 		removeDockerLinks(sub)
 	}

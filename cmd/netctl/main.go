@@ -195,17 +195,21 @@ or a context selects another daemon.`,
 func addDockerCommands(docker *command.DockerCli, root *cobra.Command) {
 	root.AddCommand(takeDockerCommands(docker, "config", "container", "context", "cp", "events", "exec", "image",
 		"images", "info", "inspect", "kill", "load", "logs", "network", "node", "ps", "pull", "rm", "run", "secret",
-		"stack", "stats", "stop", "swarm", "system", "version", "volume")...)
-	root.AddCommand(serviceCommand(docker))
+		"service", "stack", "stats", "stop", "swarm", "system", "version", "volume")...)
 	addContentTrust(docker, root)
 	keepReleasedFlags(root)
+	keepReleasedRequests(docker, root)
 	keepReleasedOutput(docker, root)
 }
 
 // takeDockerCommands returns top-level commands of docker/cli, which exports only the complete tree.
 func takeDockerCommands(docker command.Cli, names ...string) (taken []*cobra.Command) {
 	var all cobra.Command
-	commands.AddCommands(&all, docker)
+	wrapped := &serviceCLI{Cli: docker}
+	commands.AddCommands(&all, wrapped)
+	service := subcommand(&all, "service")
+	wrapped.updateFlags = subcommand(service, "update").Flags()
+	wrapped.inspectFlags = subcommand(service, "inspect").Flags()
 	for _, name := range names {
 		taken = append(taken, subcommand(&all, name))
 	}

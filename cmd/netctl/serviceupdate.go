@@ -19,16 +19,12 @@ import (
 	"shoal/cmd/netctl/apispec"
 )
 
-// serviceCommand returns docker/cli's command "service", with an API client that works around bugs in the flags of its
-// subcommands "update" and "inspect".
+// serviceCommand returns a separate instance of docker/cli's command "service".
 func serviceCommand(docker command.Cli) *cobra.Command {
-	wrapped := &serviceCLI{Cli: docker}
-	cmd := takeDockerCommands(wrapped, "service")[0]
-	wrapped.updateFlags = subcommand(cmd, "update").Flags()
-	wrapped.inspectFlags = subcommand(cmd, "inspect").Flags()
-	return cmd
+	return takeDockerCommands(docker, "service")[0]
 }
 
+// serviceCLI has an API client that works around bugs in the flags of "service update" and "service inspect".
 type serviceCLI struct {
 	command.Cli
 	updateFlags, inspectFlags *pflag.FlagSet

@@ -13,6 +13,7 @@ var textMatchers = map[string]string{
 	"control/api/problem/text.go": "nodes and managers of older releases",
 	"cmd/netctl/client/errors.go": "daemons of older releases, and Docker's fixed wording",
 
+	"cmd/netctl/compatrequests.go:Ping":         "Docker's client",
 	"cmd/netctl/restic/restic.go:Prepare":       "restic",
 	"cmd/netctl/sshconfig/sshconfig.go":         "ssh",
 	"cmd/netctl/stack.go:Format":                "compose-go",
