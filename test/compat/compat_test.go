@@ -18,8 +18,7 @@ import (
 )
 
 const (
-	// firstRelease is the oldest release that the test compares.
-	firstRelease = 5
+	firstRelease = labtest.FirstComparedRelease
 	// workers exceeds the number of CPUs, because some commands wait between their requests.
 	workers = 4
 	// batchSize is the number of templates that one line runs, unless their results differ.

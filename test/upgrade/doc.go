@@ -1,3 +1,3 @@
-// Package upgrade tests rolling upgrades from every released version to this version, under load. It has no code
-// outside its tests.
+// Package upgrade tests rolling upgrades from released versions under load, and opens the state directories that each
+// release wrote. It has no code outside its tests.
 package upgrade

@@ -32,7 +32,10 @@ var Releases = []Release{
 // raises the cluster's protocol version, which an upgrade from the newest release may not do.
 func PreviousProtocol() Release { return Releases[api.ProtocolVersion-2] }
 
-// LiveReleases returns the releases whose programs the tests run: the two newest, or all of them with
+// FirstComparedRelease is the number of the oldest release whose netctl the tests compare with the current netctl.
+const FirstComparedRelease = 5
+
+// LiveReleases returns the releases that the tests upgrade from: the two newest, or all of them with
 // SHOAL_RELEASES=all. The tests open the recorded state directories of every release.
 func LiveReleases() []Release {
 	if os.Getenv("SHOAL_RELEASES") == "all" {

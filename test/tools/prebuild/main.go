@@ -15,8 +15,8 @@ import (
 
 const usage = `usage: prebuild WHAT
 
-  releases          the programs of the releases that tests compare with or upgrade from
-  netctl            the netctl of release 5, for the test of Content Trust
+  shoald            the daemons of the releases that tests upgrade from
+  netctl            the clients of the releases that tests compare with
   package           the Debian package of the previous protocol version
   bookworm, trixie  the image of the empty servers`
 
@@ -29,18 +29,10 @@ func main() {
 
 func run(ctx context.Context, what string) error {
 	switch what {
-	case "releases":
-		for _, release := range labtest.LiveReleases() {
-			for _, program := range []string{"shoald", "netctl"} {
-				if _, err := release.Build(ctx, program); err != nil {
-					return err
-				}
-			}
-		}
-		return nil
+	case "shoald":
+		return build(ctx, what, labtest.LiveReleases())
 	case "netctl":
-		_, err := labtest.Releases[4].Build(ctx, "netctl")
-		return err
+		return build(ctx, what, labtest.Releases[labtest.FirstComparedRelease-1:])
 	case "package":
 		_, err := servers.ReleasedPackage(ctx, labtest.PreviousProtocol())
 		return err
@@ -48,4 +40,13 @@ func run(ctx context.Context, what string) error {
 		return servers.BuildImage(ctx, servers.Config{Suite: what})
 	}
 	return errors.New(usage)
+}
+
+func build(ctx context.Context, program string, releases []labtest.Release) error {
+	for _, release := range releases {
+		if _, err := release.Build(ctx, program); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -52,6 +52,7 @@ var areas = map[string][]string{
 
 	"test/integration/standbyfaults": {"node/freezer", "node/standby", "test/system/stacks/images/bank"},
 
+	"test/compat":               {"cmd/netctl"},
 	"test/framework/lab":        {},
 	"test/framework/labtest":    {"test/framework/lab"},
 	"test/integration/adopt":    {"cmd/netctl/adopt", "cmd/netctl/transfer"},

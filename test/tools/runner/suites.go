@@ -39,7 +39,7 @@ var suites = []Suite{
 	{"race", "the race detector on the concurrent packages and on a cluster", 2, Needs{Packages: "run cli race"},
 		raceSteps},
 	{"upgrade", "rolling upgrades under load, and the state directories of each release", 2,
-		Needs{"run", "build prebuild-releases"}, fixed(upgradeStep(), storedStateStep())},
+		Needs{"run", "build prebuild-shoald"}, fixed(upgradeStep(), storedStateStep())},
 	{"e2e", "clusters that serve traffic while their components fail", 2, Needs{"run bench migration", "build"},
 		e2eSteps},
 	{"sim", "many nodes in one process, with faults", 1, Needs{}, fixed(simStep())},
@@ -274,6 +274,8 @@ func integrationSteps() (steps []Step, err error) {
 			step = step.needs("run standby", "build")
 		case "./test/integration/patroni":
 			step = step.needs("run patroni", "build")
+		case "./test/compat":
+			step = step.needs("run", "prebuild-netctl")
 		case "./test/integration/trust":
 			step = step.needs("run trust", "build builder prebuild-netctl")
 		case "./test/integration/tutorial":
