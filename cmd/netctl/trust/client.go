@@ -85,8 +85,8 @@ func (c *Client) verify(ctx context.Context, image string, all bool) (images []I
 	name := reference.FamiliarName(ref)
 	if c.signed[name] == nil {
 		if c.signed[name], err = signedTags(ctx, c.docker, ref); err != nil {
-			return nil, fmt.Errorf("cannot verify the signature of %s: %w: check that the image is signed, and that "+
-				"DOCKER_CONTENT_TRUST_SERVER selects its Notary server", image, err)
+			return nil, fmt.Errorf("cannot verify the signature of %s: %w", image, withAdvice(err,
+				"check that the image is signed, and that DOCKER_CONTENT_TRUST_SERVER selects its Notary server"))
 		}
 	}
 	tagged, hasTag := reference.TagNameOnly(ref).(reference.Tagged)
@@ -176,7 +176,8 @@ func (c *Client) ImagePush(ctx context.Context, name string, options client.Imag
 	}
 	fmt.Fprintln(c.progress, "Signing and pushing trust metadata")
 	if err := sign(ctx, c.docker, image, pushed.Digest, pushed.Size); err != nil {
-		return nil, fmt.Errorf("pushed %s, but failed to sign it: %w", image, err)
+		return nil, fmt.Errorf("pushed %s, but failed to sign it: %w", image,
+			withAdvice(err, "correct this, and push the tag again"))
 	}
 	fmt.Fprintln(c.progress, "Successfully signed", image)
 	return stream, nil

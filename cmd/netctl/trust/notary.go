@@ -6,6 +6,7 @@ package trust
 
 import (
 	"context"
+	"crypto/tls"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -19,8 +20,10 @@ import (
 	"github.com/opencontainers/go-digest"
 	notary "github.com/theupdateframework/notary/client"
 	"github.com/theupdateframework/notary/passphrase"
+	"github.com/theupdateframework/notary/storage"
 	"github.com/theupdateframework/notary/trustpinning"
 	"github.com/theupdateframework/notary/tuf/data"
+	"github.com/theupdateframework/notary/tuf/signed"
 )
 
 // releasesRole is the only delegation whose signatures count. It takes precedence over the repository's own role.
@@ -61,9 +64,9 @@ func signedTags(ctx context.Context, docker command.Cli, image reference.Named) 
 	}
 	tags := map[string]digest.Digest{}
 	for _, target := range targets { // the list includes the targets of other delegations
-		signed := digest.NewDigestFromBytes(digest.SHA256, target.Hashes["sha256"])
-		if signed.Validate() == nil && (target.Role == releasesRole || target.Role == data.CanonicalTargetsRole) {
-			tags[target.Name] = signed
+		hash := digest.NewDigestFromBytes(digest.SHA256, target.Hashes["sha256"])
+		if hash.Validate() == nil && (target.Role == releasesRole || target.Role == data.CanonicalTargetsRole) {
+			tags[target.Name] = hash
 		}
 	}
 	return tags, nil
@@ -97,10 +100,40 @@ func sign(ctx context.Context, docker command.Cli, image reference.NamedTagged, 
 		return errors.New("no valid signing keys for delegation roles: import a signer's key with notary key import")
 	}
 	target := notary.Target{Name: image.Tag(), Hashes: data.Hashes{pushed.Algorithm().String(): hash}, Length: size}
-	if err := repository.AddTarget(&target, roles...); err != nil {
+	return publish(repository, &target, roles)
+}
+
+// publish signs a target. The library keeps a change on disk until it is published, so publish removes its changes
+// after a failure. The next push of another tag would otherwise sign this target too.
+func publish(repository notary.Repository, target *notary.Target, roles []data.RoleName) error {
+	changes, err := repository.GetChangelist()
+	if err != nil {
 		return err
 	}
-	return repository.Publish()
+	staged := len(changes.List()) // by the notary CLI
+	if err = repository.AddTarget(target, roles...); err == nil {
+		err = repository.Publish()
+	}
+	var own []int
+	for i := staged; i < len(changes.List()); i++ {
+		own = append(own, i)
+	}
+	return errors.Join(err, changes.Remove(own))
+}
+
+// withAdvice adds the fix to an error of the Notary library. otherwise is the advice for an unknown cause.
+func withAdvice(err error, otherwise string) error {
+	advice := otherwise
+	network, unreachable := errors.AsType[storage.NetworkError](err)
+	switch {
+	case errors.As(err, new(signed.ErrNoKeys)):
+		advice = "check the passphrase, and that " + filepath.Join(config.Dir(), "trust", "private") + " has the key"
+	case errors.As(network.Wrapped, new(*tls.CertificateVerificationError)):
+		advice = "save the server's CA certificate as " + filepath.Join(config.Dir(), "tls", "HOST:PORT", "ca.crt")
+	case unreachable:
+		advice = "check that DOCKER_CONTENT_TRUST_SERVER selects a running Notary server"
+	}
+	return fmt.Errorf("%w: %s", err, advice)
 }
 
 // initialize creates the keys of a new repository. All repositories share a root key, and the server keeps the

@@ -125,7 +125,7 @@ func TestAuthentication(t *testing.T) {
 		return err
 	}
 	password := types.AuthConfig{Username: "user", Password: "secret"}
-	if err := list(password); err == nil || !strings.Contains(err.Error(), "unknown authority") {
+	if err := list(password); err == nil || !strings.Contains(withAdvice(err, "").Error(), "ca.crt") {
 		t.Errorf("without the CA: got %v", err)
 	}
 	dir := filepath.Join(config.Dir(), "tls", server.Listener.Addr().String())

@@ -172,10 +172,12 @@ func TestLabContentTrust(t *testing.T) {
 	}
 
 	reader.home, reader.env = t.TempDir(), []string{"DOCKER_CONTENT_TRUST_SERVER=https://127.0.0.1:1"}
-	reader.mustFail("pull "+repository+":old", "connection refused")
+	reader.mustFail("pull "+repository+":old", "connection refused: check that DOCKER_CONTENT_TRUST_SERVER")
 	wrong := current
 	wrong.env = []string{"DOCKER_CONTENT_TRUST_REPOSITORY_PASSPHRASE=wrong-phrase"}
-	wrong.mustFail("image push "+repository+":unsigned", "failed to sign")
+	wrong.mustFail("image push "+repository+":unsigned", "check the passphrase")
+	current.push("", "good:1", "later") // must not publish the signature that has failed
+	current.mustFail("pull "+repository+":unsigned", "valid trust data")
 	wrong.env = []string{"DOCKER_CONTENT_TRUST_REPOSITORY_PASSPHRASE="}
 	out, complaints, code := wrong.try(wrong.netctl, "other-phrase\n", "image push "+repository+":unsigned")
 	if code != 0 || !strings.Contains(out, "Enter passphrase for repository key") {
