@@ -243,5 +243,11 @@ func TestImportWarnsAboutALeadingDirectory(t *testing.T) {
 		if _, missing := os.Stat(filepath.Join(target, want)); err != nil || missing != nil || warning != "" {
 			t.Errorf("tar %s without %d components: %q, %v, %v", files, strip, warning, err, missing)
 		}
+		if strings.Contains(files, " ./") { // the first component is only the dot
+			warning, err = Import(t.Context(), bytes.NewReader(archive), t.TempDir(), 1)
+			if err != nil || !strings.HasSuffix(warning, match[0]) {
+				t.Errorf("tar %s without 1 component: %q, %v", files, warning, err)
+			}
+		}
 	}
 }

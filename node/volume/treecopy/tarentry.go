@@ -125,7 +125,7 @@ func (c *tarConverter) rootWarning() string {
 	case c.absolute != "":
 		return fmt.Sprintf("the archive has absolute paths, so %.200q is below the volume's root: to make a directory "+
 			"the root, import the archive with --strip-components", c.absolute)
-	case c.strip == 0 && dir != "" && dir != ".":
+	case (c.strip == 0 || c.stripped == ".") && dir != "" && dir != ".":
 		return fmt.Sprintf("all files of the archive are in the directory %.200q, which is now below the volume's "+
 			"root: to make it the root, remove the volume and import the archive with --strip-components %d", dir,
 			len(c.leading))
