@@ -286,7 +286,7 @@ func TestImplicitModeRunsImageOfRelease5(t *testing.T) {
 			{section: ".", denied: errdefs.ErrPermissionDenied},
 			{section: "missing"}, {section: ".."}, {section: "{ssh: [default]}"},
 		} {
-			if image.lookUp != unknownTag && image.lookUp != errdefs.ErrUnavailable && image.lookUp != nil && i > 0 {
+			if !slices.Contains([]error{unknownTag, errdefs.ErrUnavailable, nil}, image.lookUp) && i > 0 {
 				continue // one build is enough to see how the response is classified
 			}
 			text := fmt.Sprintf("services: {a: {image: '%s', build: %s}}", image.name, build.section)

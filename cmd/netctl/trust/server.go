@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -91,7 +92,7 @@ func readCertificates(dir string) (*tls.Config, error) {
 		return nil, err
 	}
 	result := tlsconfig.ClientDefault()
-	if result.RootCAs, err = tlsconfig.SystemCertPool(); err != nil {
+	if result.RootCAs, err = x509.SystemCertPool(); err != nil {
 		return nil, err
 	}
 	for _, file := range files {
