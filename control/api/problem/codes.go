@@ -99,7 +99,7 @@ var (
 	AddressLost = define("address-lost", KindNode, Error, "Node {node} has lost its IP address",
 		"Restore the address, or run these commands on that node. If the node joins again, remove its old entry with "+
 			"docker node rm --force {node-id}.")
-	WorkerExcluded = define("worker-excluded", KindNode, Error, "This worker cannot participate in the swarm",
+	WorkerExcluded = define("worker-excluded", KindNode, Error, "Worker {node} cannot participate in the swarm",
 		"If the worker joins again, remove its old entry with docker node rm --force on a manager.")
 	SnapshotFailed = define("snapshot-failed", KindNode, Error, "Node {node} cannot save automatic snapshots",
 		repairDisk)
