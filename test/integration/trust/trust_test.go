@@ -176,7 +176,7 @@ func TestLabContentTrust(t *testing.T) {
 	wrong := current
 	wrong.env = []string{"DOCKER_CONTENT_TRUST_REPOSITORY_PASSPHRASE=wrong-phrase"}
 	wrong.mustFail("image push "+repository+":unsigned", "check the passphrase")
-	current.push("", "good:1", "later") // must not publish the signature that has failed
+	current.push("", "bad:1", "later") // must not publish the signature that has failed
 	current.mustFail("pull "+repository+":unsigned", "valid trust data")
 	wrong.env = []string{"DOCKER_CONTENT_TRUST_REPOSITORY_PASSPHRASE="}
 	out, complaints, code := wrong.try(wrong.netctl, "other-phrase\n", "image push "+repository+":unsigned")
