@@ -129,7 +129,8 @@ func (o *Operator) CreateService(ctx context.Context, spec swarm.ServiceSpec) er
 	var reply struct{ ID string }
 	err := o.insist(ctx, "create service "+spec.Name, func(ctx context.Context, h *Host) error {
 		err := ask(ctx, h, http.MethodPost, "/services/create", spec, &reply)
-		if lab.Status(err) == http.StatusConflict {
+		// An earlier attempt may have succeeded. As in Docker, a port conflict is reported before a name conflict.
+		if status := lab.Status(err); status == http.StatusConflict || status == http.StatusBadRequest {
 			if s := managerView(h).ServiceByName(spec.Name); s != nil {
 				reply.ID, err = s.ID, nil
 			}
