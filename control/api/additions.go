@@ -113,6 +113,10 @@ var additions = withKinds(map[string]addition{
 	taskCause:                      {5, "problem codes"},
 
 	"cluster.RemovedNodes": {RemovalVersion, "records of removed nodes"},
+
+	"service.Losses":            {labels.LossVersion, "records of lost data"},
+	"service.ConfirmedArchives": {labels.LossVersion, "confirmed uploads"},
+	"task.Observed.FilesKept":   {labels.LossVersion, "confirmed uploads"},
 })
 
 // taskCause is removed from every operation instead of blocking it, because the task's status has the same information.

@@ -211,7 +211,7 @@ func taskForNodes(o Object) Object {
 
 func serviceForNodes(o Object) Object {
 	s := o.(*Service)
-	out := &Service{SpecVersion: s.SpecVersion}
+	out := &Service{SpecVersion: s.SpecVersion, ConfirmedArchives: s.ConfirmedArchives}
 	out.ID, out.Meta = s.ID, s.Meta
 	out.Spec.Annotations = s.Spec.Annotations
 	out.Spec.Mode = s.Spec.Mode

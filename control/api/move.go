@@ -31,12 +31,14 @@ type Observed struct {
 	NodeFailure bool `json:",omitempty"`
 	// FilesReplaced is set if the task's project files replaced files that the application had changed.
 	FilesReplaced bool `json:",omitempty"`
+	// FilesKept is set if the node kept such files instead, because no user had confirmed their loss.
+	FilesKept bool `json:",omitempty"`
 }
 
 // With returns what either of two reports has observed.
 func (o Observed) With(p Observed) Observed {
 	return Observed{o.ImageHasNoVolume || p.ImageHasNoVolume, o.Called || p.Called, o.NodeFailure || p.NodeFailure,
-		o.FilesReplaced || p.FilesReplaced}
+		o.FilesReplaced || p.FilesReplaced, o.FilesKept || p.FilesKept}
 }
 
 // StartsFirst reports whether two tasks of a slot may run at a time while one moves. Unless labels.Move decides, they

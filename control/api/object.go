@@ -137,6 +137,10 @@ type Service struct {
 	Rotated map[string]uint64 `json:"Rotated,omitempty"`
 	// Scaled is set while the service has labels.Scale.
 	Scaled *Scaled `json:"Scaled,omitempty"`
+	// Losses lists the losses that no user has confirmed. Some may have ended, so read them with loss.Lasting.
+	Losses []Loss `json:"Losses,omitempty"`
+	// ConfirmedArchives contains the IDs of the project files that may replace what the application has written.
+	ConfirmedArchives []string `json:"ConfirmedArchives,omitempty"`
 }
 
 // Task is one attempt to run one slot of a service on one node.

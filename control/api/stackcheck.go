@@ -22,6 +22,10 @@ type StackCheck struct {
 	Archives map[string]string `json:"Archives,omitempty"`
 	// Errors has one message for each step that would fail.
 	Errors []string `json:",omitempty"`
+	// Losses lists the losses that require a confirmation. Each also has a message in Errors.
+	Losses []Loss `json:",omitempty"`
+	// Guarded is set if the manager has looked for losses, and therefore accepts labels.ConfirmLoss.
+	Guarded bool `json:",omitempty"`
 	// Warnings names the settings of services that have no effect or that risk losing data.
 	Warnings []string `json:",omitempty"`
 }

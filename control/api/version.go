@@ -14,7 +14,7 @@ import (
 // ProtocolVersion is the version of what this build writes to the Raft log and sends to other nodes. It rises by one
 // when a release adds something that the release before does not understand. additions and labels.Label.Since
 // record what each version added to the cluster's objects.
-const ProtocolVersion = 6
+const ProtocolVersion = 7
 
 // firstVersion is the version of builds that report none.
 const firstVersion = 1

@@ -17,6 +17,16 @@ const (
 	// Values: `HASH@DIGEST`
 	// Default: the next deployment builds the image
 	Build = "shoal.project.build"
+	// ConfirmLoss accepts the losses of data that a change causes, and dismisses those that `netctl status` reports.
+	// It applies to one request, and is not stored. `netctl stack deploy --confirm-loss` sets it.
+	// Values: the names from the error message, separated by commas
+	// Default: a change to a project is rejected, and any other change causes a warning
+	ConfirmLoss = "shoal.confirm-loss"
+	// RenewAnonymous gives a project's service new anonymous volumes. The old volumes stay on their nodes. It applies
+	// to one request, and is not stored. `netctl stack deploy --renew-anon-volumes` sets it.
+	// Values: `true`
+	// Default: the service keeps its anonymous volumes
+	RenewAnonymous = "shoal.renew-anon-volumes"
 	// DefaultProject selects project mode for new stacks that are deployed without `--project`. `netctl install` sets
 	// it for a new cluster.
 	// Values: `true`, `false`
@@ -27,6 +37,9 @@ const (
 // ProjectVersion is the first protocol version that supports project mode.
 const ProjectVersion = 6
 
+// LossVersion is the first protocol version that rejects losses of data, and keeps the anonymous volumes of projects.
+const LossVersion = 7
+
 var projectTopic = topic{"Compose projects", "[Deploy a Compose project](../guides/projects.md)", []Label{
 	{Name: Project, On: Service | Secret, Since: ProjectVersion, Deployer: true, spell: trueFalse,
 		parse: oneOf("true")},
@@ -34,6 +47,9 @@ var projectTopic = topic{"Compose projects", "[Deploy a Compose project](../guid
 		parse: func(*Settings, string) error { return nil }},
 	{Name: Build, On: Service, Since: ProjectVersion, Deployer: true,
 		parse: func(*Settings, string) error { return nil }},
+	{Name: ConfirmLoss, On: Service, Since: LossVersion, Deployer: true,
+		parse: func(*Settings, string) error { return nil }},
+	{Name: RenewAnonymous, On: Service, Since: LossVersion, Deployer: true, spell: trueFalse, parse: oneOf("true")},
 	{Name: DefaultProject, On: Swarm, Since: anyVersion, spell: trueFalse, parse: oneOf("true", "false")},
 }}
 
