@@ -64,11 +64,14 @@ type offer struct {
 	// Pulled and Created are as in runtime.Image. Nodes older than api.ImageDigestVersion send neither.
 	Pulled  bool      `json:",omitempty"`
 	Created time.Time `json:",omitzero"`
+	// Volumes is as in runtime.Image. Nodes older than labels.LossVersion do not send it.
+	Volumes []string `json:",omitempty"`
 }
 
 func offerOf(i runtime.Image) offer {
 	return offer{
 		ID: i.ID, Target: i.Target, Platform: i.Platform, Private: i.Private, Pulled: i.Pulled, Created: i.Created,
+		Volumes: i.Volumes,
 	}
 }
 

@@ -58,10 +58,11 @@ type Config struct {
 // Exchange is the node's runtime, which also gets images from other nodes, and gives them images.
 type Exchange struct {
 	runtime.Runtime
-	cfg     Config
-	fetches singleflight.Group
-	granted grants
-	used    uses
+	cfg      Config
+	fetches  singleflight.Group
+	granted  grants
+	used     uses
+	declared declaredVolumes
 	// resolveErrors holds what ResolveError returns.
 	resolveErrors resolveErrors
 	// transfers has a slot for every part of an image that is being sent.

@@ -48,6 +48,8 @@ type Runtime interface {
 	TagDigest(ctx context.Context, tag, auth string) (string, error)
 	// Manifests downloads the entries of an image's index, or describes its only manifest. Errors are as in TagDigest.
 	Manifests(ctx context.Context, ref, auth string) ([]ocispec.Descriptor, error)
+	// RegistryVolumes returns Image.Volumes of an image in its registry, and downloads no layer.
+	RegistryVolumes(ctx context.Context, ref, auth string) ([]string, error)
 	// Login checks credentials with a registry. It returns the token that the registry gives in exchange for the
 	// password, "" if it gives none.
 	Login(ctx context.Context, config registry.AuthConfig) (token string, err error)

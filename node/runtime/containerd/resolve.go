@@ -5,11 +5,14 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/containerd/containerd/v2/core/images"
 	"github.com/containerd/containerd/v2/core/remotes"
 	"github.com/containerd/containerd/v2/core/remotes/docker"
+	"github.com/containerd/platforms"
 	"github.com/moby/moby/api/types/registry"
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
@@ -62,12 +65,14 @@ func (r *Runtime) Resolve(ctx context.Context, ref, auth string) (registry.Distr
 // unknownPlatform is the platform of manifests that are no images, such as attestations.
 const unknownPlatform = "unknown"
 
+type manifestOrIndex struct {
+	Manifests []ocispec.Descriptor
+	Config    ocispec.Descriptor
+}
+
 // fetchManifests returns the entries of an index, or else the target with the platform from its configuration.
 func fetchManifests(ctx context.Context, f remotes.Fetcher, target ocispec.Descriptor) ([]ocispec.Descriptor, error) {
-	var manifest struct {
-		Manifests []ocispec.Descriptor
-		Config    ocispec.Descriptor
-	}
+	var manifest manifestOrIndex
 	if err := fetchJSON(ctx, f, target, &manifest); err != nil {
 		return nil, err
 	}
@@ -77,6 +82,34 @@ func fetchManifests(ctx context.Context, f remotes.Fetcher, target ocispec.Descr
 		return []ocispec.Descriptor{target}, err
 	}
 	return manifest.Manifests, nil
+}
+
+// RegistryVolumes returns the volumes that an image in its registry declares. It prefers this node's platform.
+func (r *Runtime) RegistryVolumes(ctx context.Context, ref, auth string) ([]string, error) {
+	var image ocispec.Image
+	err := r.queryRegistry(ref, auth, func(resolver remotes.Resolver, name string) error {
+		_, target, err := resolver.Resolve(ctx, name)
+		if err != nil {
+			return err
+		}
+		fetcher, err := resolver.Fetcher(ctx, name)
+		if err != nil {
+			return err
+		}
+		var manifest manifestOrIndex
+		if err = fetchJSON(ctx, fetcher, target, &manifest); err == nil && len(manifest.Manifests) > 0 {
+			selected, found := bestMatch(manifest.Manifests, platforms.Default())
+			if !found {
+				selected = manifest.Manifests[0]
+			}
+			err = fetchJSON(ctx, fetcher, selected, &manifest)
+		}
+		if err != nil {
+			return err
+		}
+		return fetchJSON(ctx, fetcher, manifest.Config, &image)
+	})
+	return slices.Sorted(maps.Keys(image.Config.Volumes)), err
 }
 
 // fetchJSON decodes a small blob of a registry into out.

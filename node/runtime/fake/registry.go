@@ -57,6 +57,17 @@ func (f *Runtime) Manifests(ctx context.Context, ref, auth string) ([]ocispec.De
 	return []ocispec.Descriptor{found.Descriptor}, nil
 }
 
+// RegistryVolumes returns the volumes of the image that Pull would store.
+func (f *Runtime) RegistryVolumes(ctx context.Context, ref, auth string) ([]string, error) {
+	if _, err := f.Resolve(ctx, ref, auth); err != nil {
+		return nil, err
+	}
+	name, err := runtime.NormalizeRef(ref)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.named(f.inRegistry(name)).Volumes, err
+}
+
 // SlowDown makes the registries too slow for whoever is in a hurry.
 func (f *Runtime) SlowDown() {
 	f.mu.Lock()
