@@ -16,6 +16,7 @@ import (
 	"github.com/moby/moby/api/types/mount"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/internal/filearchive"
 	"shoal/node/projectfiles"
 	"shoal/node/runtime"
@@ -23,14 +24,15 @@ import (
 
 // archives contains the project files of a task.
 type archives struct {
-	w     *taskRunner
-	owner projectfiles.Owner
+	w      *taskRunner
+	owner  projectfiles.Owner
+	mounts []mount.Mount
 	// refs contains the secrets by their paths in the container.
 	refs map[string]api.FileRef
 }
 
 func (w *taskRunner) archives(ctx context.Context, t *api.Task, image runtime.Image) (a archives, err error) {
-	a = archives{w: w, refs: map[string]api.FileRef{}}
+	a = archives{w: w, mounts: t.Spec.ContainerSpec.Mounts, refs: map[string]api.FileRef{}}
 	for _, ref := range api.FileRefs(t.Spec.ContainerSpec) {
 		if target := ref.ArchiveTarget(); target != "" {
 			a.refs[target] = ref
@@ -80,16 +82,42 @@ func (a archives) apply(ctx context.Context, m mount.Mount, dir, subpath string)
 		a.owner = projectfiles.Owner{}
 	}
 	return a.use(m.Target, func(entries []filearchive.Entry) error {
-		backups, err := projectfiles.Apply(ctx, dir, subpath, entries, a.owner)
-		if len(backups) > 0 {
-			a.w.a.cfg.Logger.Warn("replaced project files that the application had changed", "task", a.w.id,
-				"volume", m.Source, "files", len(backups), "backup", backups[0])
-			a.w.mu.Lock()
-			a.w.local.Observed.FilesReplaced = true
-			a.w.mu.Unlock()
+		r, err := projectfiles.Apply(ctx, dir, subpath, entries, a.options(m))
+		log := a.w.a.cfg.Logger.With("task", a.w.id, "volume", m.Source)
+		if len(r.Backups) > 0 {
+			log.Warn("replaced project files that the application had changed", "files", len(r.Backups),
+				"backup", r.Backups[0])
 		}
+		if len(r.Kept) > 0 {
+			log.Warn("kept project files that the application had changed", "files", len(r.Kept),
+				"paths", r.Kept[:min(len(r.Kept), keptLogged)])
+		}
+		a.w.mu.Lock()
+		defer a.w.mu.Unlock()
+		a.w.local.Observed = a.w.local.Observed.With(
+			api.Observed{FilesReplaced: len(r.Backups) > 0, FilesKept: len(r.Kept) > 0})
 		return err
 	})
+}
+
+// keptLogged is the number of paths that a log line names.
+const keptLogged = 20
+
+// options protects the application's files on the node as well, because a database may write them only when it stops,
+// which is after the managers have checked the deployment.
+func (a archives) options(m mount.Mount) projectfiles.Options {
+	_, t := a.w.current()
+	assigned := a.w.a.Assigned()
+	s := assigned.Services[t.ServiceID]
+	confirmed := s != nil && slices.Contains(s.ConfirmedArchives, a.refs[path.Clean(m.Target)].ID)
+	canConfirm := assigned.Cluster.AgreedVersion().Nodes >= labels.LossVersion
+	o := projectfiles.Options{Owner: a.owner, Overwrite: confirmed || !canConfirm}
+	for _, other := range a.mounts {
+		if other.Source == m.Source && other.VolumeOptions != nil && !a.covers(other.Target) {
+			o.Data = append(o.Data, path.Clean(other.VolumeOptions.Subpath))
+		}
+	}
+	return o
 }
 
 // addCopies unpacks the archives that have no volume into the task's directory, and adds them as read-only mounts.

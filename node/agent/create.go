@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -71,7 +73,8 @@ func (w *taskRunner) makeContainer(
 const predecessorPoll = 20 * time.Millisecond
 
 // awaitPredecessor waits while an earlier task of the same slot is stopping, because both tasks would use the same
-// volumes. The leader cannot order the two tasks if the stack was redeployed, or if the node was down.
+// volumes. The leader cannot order the two tasks if the stack was redeployed, or if the node was down. It also waits for
+// a removed service with the same storage, because that service may have been renamed.
 func (a *Agent) awaitPredecessor(ctx context.Context, t *api.Task) error {
 	hasPaths := labels.InProject(t.ServiceLabels) && len(api.HostPaths(&t.Spec)) > 0
 	if t.Standalone() || len(api.LocalVolumeMounts(&t.Spec)) == 0 && !hasPaths {
@@ -80,8 +83,11 @@ func (a *Agent) awaitPredecessor(ctx context.Context, t *api.Task) error {
 	isPredecessor := func(w *taskRunner) bool {
 		_, other := w.current()
 		state := w.status().State
-		return other != nil && other.ServiceName == t.ServiceName && other.Slot == t.Slot && w.unwanted() &&
-			(state == swarm.TaskStateStarting || state == swarm.TaskStateRunning)
+		if other == nil || state != swarm.TaskStateStarting && state != swarm.TaskStateRunning || !w.unwanted() {
+			return false
+		}
+		return other.ServiceName == t.ServiceName && other.Slot == t.Slot ||
+			sharesStorage(t, other) && a.Assigned().Services[other.ServiceID] == nil
 	}
 	for {
 		a.mu.Lock()
@@ -94,6 +100,25 @@ func (a *Agent) awaitPredecessor(ctx context.Context, t *api.Task) error {
 			return err
 		}
 	}
+}
+
+// sharesStorage reports whether a task of another service writes to a volume or a path that t mounts.
+func sharesStorage(t, other *api.Task) bool {
+	if other.Standalone() || other.ServiceID == t.ServiceID || other.Spec.ContainerSpec == nil {
+		return false
+	}
+	for _, m := range other.Spec.ContainerSpec.Mounts {
+		if m.ReadOnly || m.Source == "" || api.IsSystemPath(m.Source) {
+			continue
+		}
+		source := strings.ReplaceAll(m.Source, "{{.Task.Slot}}", strconv.Itoa(other.Slot))
+		for _, own := range t.Spec.ContainerSpec.Mounts {
+			if own.Source == m.Source || own.Source != "" && api.PathsOverlap(own.Source, source) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // makePending makes the container of a task that was prepared while the task that it replaces still ran. Until that has

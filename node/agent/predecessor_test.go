@@ -15,9 +15,15 @@ import (
 
 // After a redeployment, the new task arrives while the removed task still has the volume open.
 func TestTaskWaitsForItsPredecessorOnTheVolume(t *testing.T) {
+	for name, suffix := range map[string]string{"redeployed": "", "renamed": "2"} {
+		t.Run(name, func(t *testing.T) { checkWaitForPredecessor(t, suffix) })
+	}
+}
+
+func checkWaitForPredecessor(t *testing.T, suffix string) {
 	n := newNode(t)
 	old, next := task("t1", "stubborn", swarm.TaskStateRunning), task("t2", "web", swarm.TaskStateRunning)
-	next.ServiceID = "redeployed"
+	old.ServiceID, next.ServiceID, next.ServiceName = "removed", "redeployed", next.ServiceName+suffix
 	*old.Spec.ContainerSpec.StopGracePeriod = 300 * time.Millisecond
 	old.Spec.ContainerSpec.Mounts = []mount.Mount{{
 		Type: mount.TypeVolume, Source: "data", Target: "/data", VolumeOptions: &mount.VolumeOptions{NoCopy: true},

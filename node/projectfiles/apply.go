@@ -46,6 +46,7 @@ type update struct {
 	tree
 	source  string
 	owner   Owner
+	data    []string
 	wanted  map[string]filearchive.Entry
 	records map[string]record
 	// dirty contains the directories that must be synced before the state is saved.
@@ -54,34 +55,76 @@ type update struct {
 	backups []string
 }
 
-// Apply writes the difference between the previous archive at a subpath of a volume and the entries. If the application
-// has also changed a path, Apply moves that version to a backup, and returns the backup's path. After an interruption,
-// any archive can be applied next. The caller must serialize the calls for one volume.
-func Apply(ctx context.Context, volume, subpath string, entries []filearchive.Entry, owner Owner) ([]string, error) {
-	if subpath = path.Clean(subpath); !validPath(subpath) || subpath == "." && !entries[0].Mode.IsDir() {
+// Options control Apply.
+type Options struct {
+	Owner Owner
+	// Overwrite updates a path that the application has changed too, and moves that version to a backup.
+	Overwrite bool
+	// Data lists the subpaths that have become data directories. Their files stay when they leave the archive.
+	Data []string
+}
+
+// Result lists the paths that both the project and the application have changed. Kept contains those that were not
+// updated, and Backups contains the new paths of the application's other versions.
+type Result struct{ Kept, Backups []string }
+
+// Apply writes the difference between the previous archive at a subpath of a volume and the entries. After an
+// interruption, any archive can be applied next. The caller must serialize the calls for one volume.
+func Apply(ctx context.Context, volume, subpath string, entries []filearchive.Entry, o Options) (r Result, err error) {
+	u, err := open(volume, subpath, entries)
+	if err != nil {
+		return r, err
+	}
+	defer u.Close()
+	u.owner, u.data = o.Owner, o.Data
+	previous := maps.Clone(u.records)
+	changed, claimed := u.plan()
+	if !o.Overwrite {
+		if r.Kept, err = u.conflicts(ctx, changed); err != nil {
+			return r, err
+		}
+	}
+	for _, name := range r.Kept { // the next update finds the conflict again, unless the project has withdrawn it
+		delete(u.records, name)
+		if old, existed := previous[name]; existed {
+			u.records[name] = old
+		}
+	}
+	changed = slices.DeleteFunc(changed, func(name string) bool {
+		_, kept := slices.BinarySearch(r.Kept, name)
+		return kept
+	})
+	if len(changed) > 0 || claimed {
+		err = u.run(ctx, changed)
+	}
+	if err == nil {
+		err = u.handOver()
+	}
+	r.Backups = u.backups
+	return r, err
+}
+
+// open reads the state of a volume. The caller must close the result.
+func open(volume, subpath string, entries []filearchive.Entry) (*update, error) {
+	isFile := len(entries) > 0 && !entries[0].Mode.IsDir()
+	if subpath = path.Clean(subpath); !validPath(subpath) || subpath == "." && isFile {
 		return nil, fmt.Errorf("cannot unpack the files at the subpath %q", subpath)
 	}
 	root, err := os.OpenRoot(volume)
 	if err != nil {
 		return nil, err
 	}
-	defer root.Close()
-	u := &update{tree: tree{root}, source: subpath, owner: owner, wanted: map[string]filearchive.Entry{},
+	u := &update{tree: tree{root}, source: subpath, wanted: map[string]filearchive.Entry{},
 		records: map[string]record{}, dirty: map[string]bool{},
 		backup: path.Join(backupDir, time.Now().UTC().Format("20060102-150405-")+rand.Text()[:8])}
 	for _, e := range entries {
 		u.wanted[path.Join(subpath, e.Path)] = e
 	}
 	if err := u.load(); err != nil {
-		return nil, fmt.Errorf("%w: remove %s from the volume to unpack all files again", err, stateFile)
+		return nil, fmt.Errorf("%w: remove %s from the volume to unpack all files again",
+			errors.Join(err, root.Close()), stateFile)
 	}
-	if changed, claimed := u.plan(); len(changed) > 0 || claimed {
-		err = u.run(ctx, changed)
-	}
-	if err == nil {
-		err = u.handOver()
-	}
-	return u.backups, err
+	return u, nil
 }
 
 func validPath(name string) bool { return fs.ValidPath(name) && len(name) < unix.PathMax }
@@ -213,6 +256,9 @@ func (u *update) uploaded(name string, info fs.FileInfo) (_ bool, err error) {
 
 // remove deletes a path unless the application has changed it, or has created files in it.
 func (u *update) remove(name string) error {
+	if slices.ContainsFunc(u.data, func(dir string) bool { return within(name, dir) && !within(u.source, dir) }) {
+		return nil
+	}
 	if live, err := u.inLiveDatabase(name); live || err != nil {
 		return err
 	}

@@ -27,6 +27,8 @@ func entries(text string) []filearchive.Entry {
 	return out
 }
 
+var overwrite = Options{Overwrite: true}
+
 type volume struct {
 	*testing.T
 	dir string
@@ -43,9 +45,9 @@ func (v volume) must(err error) {
 
 func (v volume) apply(subpath, text string) []string {
 	v.Helper()
-	backups, err := Apply(v.Context(), v.dir, subpath, entries(text), Owner{})
+	r, err := Apply(v.Context(), v.dir, subpath, entries(text), overwrite)
 	v.must(err)
-	return backups
+	return r.Backups
 }
 
 func (v volume) expect(want string) {
@@ -108,7 +110,7 @@ func TestAnyArchiveCanFollowAnInterruption(t *testing.T) {
 		for _, next := range []string{first, second, "a=3"} {
 			v := volume{t, t.TempDir()}
 			v.apply("", first)
-			if _, err := Apply(&countdown{t.Context(), steps}, v.dir, "", entries(second), Owner{}); err == nil {
+			if _, err := Apply(&countdown{t.Context(), steps}, v.dir, "", entries(second), overwrite); err == nil {
 				t.Fatal("not interrupted")
 			}
 			if backups := v.apply("", next); len(backups) > 0 {
@@ -134,7 +136,7 @@ func TestApplyFollowsNoLinkAndOpensNoPipe(t *testing.T) {
 	v.expect(next)
 	v.must(os.RemoveAll(v.at(filearchive.StateDir)))
 	v.must(os.Symlink(outside.dir, v.at(filearchive.StateDir)))
-	if _, err := Apply(t.Context(), v.dir, "", entries("a=3"), Owner{}); err == nil {
+	if _, err := Apply(t.Context(), v.dir, "", entries("a=3"), overwrite); err == nil {
 		t.Error("accepted a link as the state directory")
 	}
 	outside.expect("b=1 c=1")
@@ -145,7 +147,7 @@ func TestNestedSourcesShareAVolume(t *testing.T) {
 	v.apply("", "a=1 d d/b=1")
 	v.apply("d", "b=2")
 	v.apply("", "a=2")
-	_, err := Apply(t.Context(), v.dir, "e/f", entries(".=3")[1:], Owner{})
+	_, err := Apply(t.Context(), v.dir, "e/f", entries(".=3")[1:], overwrite)
 	v.must(err)
 	v.expect("a=2 d d/b=2 e e/f=3")
 }
@@ -154,7 +156,7 @@ func TestSharedFilesBelongToTheUnprivilegedUser(t *testing.T) {
 	need.Root(t)
 	v, user := volume{t, t.TempDir()}, Owner{1000, 1001}
 	v.apply("", "a=1 b=1")
-	_, err := Apply(t.Context(), v.dir, "", entries("a=1 b=1"), user)
+	_, err := Apply(t.Context(), v.dir, "", entries("a=1 b=1"), Options{Owner: user})
 	v.must(err)
 	v.apply("", "a=1 b=2 c=2")
 	for _, name := range []string{".", "a", "b", "c"} {
@@ -179,7 +181,7 @@ func TestApplyKeepsADatabaseThatTheApplicationChanged(t *testing.T) {
 		for i := range files[1:] {
 			files[i+1].Data = []byte(header + version)
 		}
-		_, err := Apply(t.Context(), v.dir, "", files, Owner{})
+		_, err := Apply(t.Context(), v.dir, "", files, overwrite)
 		v.must(err)
 	}
 	upload("changed= logged= unused=", "1")

@@ -50,6 +50,8 @@ type Mover struct {
 	volumes *volume.Store
 	logger  *slog.Logger
 	running sync.WaitGroup
+	// inspections has an entry for each running call of inspect.
+	inspections chan struct{}
 
 	mu   sync.Mutex
 	jobs map[string]*job
@@ -67,7 +69,8 @@ type job struct {
 
 // New returns the Mover of a node.
 func New(nodeID string, node Node, volumes *volume.Store, logger *slog.Logger) *Mover {
-	return &Mover{nodeID: nodeID, node: node, volumes: volumes, logger: logger, jobs: map[string]*job{}}
+	return &Mover{nodeID: nodeID, node: node, volumes: volumes, logger: logger, jobs: map[string]*job{},
+		inspections: make(chan struct{}, inspectionsMax)}
 }
 
 // Follow starts and cancels work so that it matches the node's assignments. The work ends with ctx.

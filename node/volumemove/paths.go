@@ -14,7 +14,7 @@ import (
 
 const (
 	statPath = "/shoal/volumes/paths"
-	// statBytesMax limits the request and the response of StatPaths.
+	// statBytesMax limits the request and the response of StatPaths and InspectData.
 	statBytesMax = 8 << 20
 )
 
@@ -23,18 +23,23 @@ func (m *Mover) StatPaths(ctx context.Context, nodeID string, paths []string) (m
 	if nodeID == m.nodeID {
 		return m.volumes.StatPaths(ctx, paths)
 	}
-	request, err := json.Marshal(paths)
+	var states map[string]api.PathState
+	err := m.post(ctx, nodeID, statPath, paths, &states)
+	return states, err
+}
+
+// post sends a JSON request to another node, and decodes the response into out.
+func (m *Mover) post(ctx context.Context, nodeID, path string, in, out any) error {
+	request, err := json.Marshal(in)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	body, err := m.node.Peers().Post(ctx, nodeID, statPath, nil, bytes.NewReader(request))
+	body, err := m.node.Peers().Post(ctx, nodeID, path, nil, bytes.NewReader(request))
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer body.Close()
-	var states map[string]api.PathState
-	err = json.NewDecoder(io.LimitReader(body, statBytesMax)).Decode(&states)
-	return states, err
+	return json.NewDecoder(io.LimitReader(body, statBytesMax)).Decode(out)
 }
 
 func (m *Mover) serveStat(w http.ResponseWriter, r *http.Request, _ url.Values) error {

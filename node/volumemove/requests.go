@@ -61,6 +61,7 @@ func (m *Mover) Mount(rt *wire.Router, isManager func(nodeID string) bool) {
 	})
 	forManagers(http.MethodPost, importPath, m.serveImport)
 	forManagers(http.MethodPost, statPath, m.serveStat)
+	forManagers(http.MethodPost, inspectPath, m.serveInspect)
 }
 
 // Sizes returns the disk space of a node's volumes by name. It omits volumes that it could not measure in time.
