@@ -67,6 +67,8 @@ type Config struct {
 	// current has the digests of the version before, if that has the same image. It may be nil: then nothing is pinned.
 	PinImage func(ctx context.Context, image, auth string, current api.ImageDigests,
 	) (digests api.ImageDigests, warnings []string, err error)
+	// ImageVolumes returns the paths that an image declares as volumes. It may be nil: then images declare none.
+	ImageVolumes func(ctx context.Context, image, auth string) ([]string, error)
 	// Logs answers a request for the output of a service, or of one task of it if t is not nil. It may be nil: then
 	// there is none.
 	Logs func(w http.ResponseWriter, r *http.Request, s *api.Service, t *api.Task) error

@@ -30,7 +30,11 @@ type API struct {
 // New returns the API; cfg must be complete.
 func New(cfg Config) *API {
 	a := &API{cfg: cfg, none: store.New(), hub: overviewHub{store: cfg.Store, lifecycle: cfg.Lifecycle}}
-	a.cfg.Proposer = checkedProposer{bindingProposer{cfg.Proposer, a.store, machineResponds}, a.store}
+	var next Proposer = bindingProposer{cfg.Proposer, a.store, machineResponds}
+	if _, dry := cfg.Proposer.(forkProposer); !dry { // checkStack judges all of its steps together
+		next = guardProposer{next, a}
+	}
+	a.cfg.Proposer = checkedProposer{next, a.store}
 	return a
 }
 

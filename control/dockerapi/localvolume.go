@@ -24,6 +24,7 @@ import (
 type NodeVolumes interface {
 	Sizes(ctx context.Context, nodeID string) (map[string]int64, error)
 	StatPaths(ctx context.Context, nodeID string, paths []string) (map[string]api.PathState, error)
+	InspectData(ctx context.Context, nodeID string, q api.DataQuery) (api.DataReport, error)
 	Progress(ctx context.Context, nodeID, moveID string) (api.VolumeMoveProgress, error)
 	Export(ctx context.Context, w io.Writer, nodeID, name string, live bool) error
 	ExportStandby(ctx context.Context, w io.Writer, nodeID, standbyID, name string) error

@@ -19,6 +19,10 @@ const namedNodesMax = 5
 // it adds. A node's proxy and firewall rules keep working while its shoald is stopped.
 func protectionWarnings(v *store.View, old, next *swarm.ServiceSpec) []string {
 	warnings := api.LostProtectionWarning("service "+next.Name, api.LostProtections(old, next))
+	if labels.InProject(old.Labels) && !labels.InProject(next.Labels) {
+		warnings = append(warnings, "service "+next.Name+" leaves project mode: to return to it, run netctl stack "+
+			"deploy --project")
+	}
 	added := api.LostProtections(next, old)
 	if len(added) == 0 {
 		return warnings

@@ -56,10 +56,10 @@ func (a *API) createService(w http.ResponseWriter, r *http.Request, _ map[string
 		v := a.store().View()
 		spec.Name = randomName(func(name string) bool { return v.ServiceByName(name) != nil })
 	}
-	id := api.NewID()
+	id, consent := api.NewID(), takeConsent(&spec)
 	var warnings []string
 	var pin imagePin
-	err = a.change(r.Context(), func(v *store.View) ([]api.Op, error) {
+	err = a.change(consent.context(r), func(v *store.View) ([]api.Op, error) {
 		s := &api.Service{}
 		s.ID = id
 		s.Spec = copySpec(spec)
@@ -82,12 +82,14 @@ func (a *API) createService(w http.ResponseWriter, r *http.Request, _ map[string
 		if err := a.pinImage(r.Context(), v, &pin, s, nil, auth); err != nil {
 			return nil, err
 		}
-		return append(ops, api.Create(s)), nil
+		notes, err := a.keepAnonymous(r.Context(), v, s, nil, auth, consent.renew)
+		warnings = append(warnings, notes...)
+		return append(ops, api.Create(s)), err
 	})
 	if err != nil {
 		return err
 	}
-	warnings = slices.Concat(warnings, pin.warnings, specWarnings(a.store().View(), &spec))
+	warnings = slices.Concat(warnings, consent.warnings, pin.warnings, specWarnings(a.store().View(), &spec))
 	return wire.WriteJSON(w, http.StatusCreated, swarm.ServiceCreateResponse{ID: id, Warnings: warnings})
 }
 

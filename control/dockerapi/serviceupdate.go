@@ -23,6 +23,8 @@ type specUpdate struct {
 	spec     swarm.ServiceSpec
 	rollback bool
 	caller   access.Caller
+	// renew replaces the anonymous volumes.
+	renew bool
 	// auth has the credentials for the image's registry. authFromPrevious asks for those of the previous spec instead.
 	auth             registryAuth
 	authFromPrevious bool
@@ -37,7 +39,9 @@ func (a *API) updateService(w http.ResponseWriter, r *http.Request, vars map[str
 	if err != nil {
 		return err
 	}
-	u := specUpdate{ref: vars["id"], version: version, spec: spec, caller: access.CallerOf(r.Context())}
+	consent := takeConsent(&spec)
+	u := specUpdate{ref: vars["id"], version: version, spec: spec, caller: access.CallerOf(r.Context()),
+		renew: consent.renew}
 	if u.auth, err = readRegistryAuth(r, &spec); err != nil {
 		return err
 	}
@@ -46,7 +50,7 @@ func (a *API) updateService(w http.ResponseWriter, r *http.Request, vars map[str
 	}
 	var warnings []string
 	var pin imagePin
-	err = a.change(r.Context(), func(v *store.View) ([]api.Op, error) {
+	err = a.change(consent.context(r), func(v *store.View) ([]api.Op, error) {
 		warnings = nil
 		s, auth, err := a.updatedService(v, u)
 		if err == nil && !u.rollback {
@@ -56,6 +60,11 @@ func (a *API) updateService(w http.ResponseWriter, r *http.Request, vars map[str
 			err = a.pinImage(r.Context(), v, &pin, s, v.Service(s.ID), u.auth)
 			warnings = append(warnings, rolledBackImageWarnings(s, v.Service(s.ID))...)
 			skipReplacedImage(v, s)
+		}
+		if err == nil && !u.rollback {
+			var notes []string
+			notes, err = a.keepAnonymous(r.Context(), v, s, v.Service(s.ID), u.auth, u.renew)
+			warnings = append(warnings, notes...)
 		}
 		if err != nil {
 			return nil, err
@@ -70,7 +79,7 @@ func (a *API) updateService(w http.ResponseWriter, r *http.Request, vars map[str
 	if err != nil {
 		return err
 	}
-	warnings = slices.Concat(warnings, pin.warnings, specWarnings(a.store().View(), &spec))
+	warnings = slices.Concat(warnings, consent.warnings, pin.warnings, specWarnings(a.store().View(), &spec))
 	return wire.WriteJSON(w, http.StatusOK, swarm.ServiceUpdateResponse{Warnings: warnings})
 }
 
@@ -123,6 +132,11 @@ func (a *API) updatedService(v *store.View, u specUpdate) (*api.Service, []api.O
 	}
 	if err := checkUpdatedSpec(v, old, &spec); err != nil {
 		return nil, nil, err
+	}
+	if u.renew {
+		spec = api.WithoutAnonymousNames(spec)
+	} else {
+		api.InheritAnonymous(&spec, &old.Spec)
 	}
 	kept := s.RegistryAuth
 	if u.authFromPrevious {

@@ -39,6 +39,7 @@ func (a *API) checkStack(w http.ResponseWriter, r *http.Request, _ map[string]st
 	lines.Buffer(nil, stackStepBytesMax)
 	var failed []api.StackStep
 	var result api.StackCheck
+	initial, consents := dry.store().View(), map[string]*consent{}
 	for n := 1; len(failed) < stackErrorsMax && lines.Scan(); n++ {
 		var step api.StackStep
 		if err := json.Unmarshal(lines.Bytes(), &step); err != nil {
@@ -47,6 +48,10 @@ func (a *API) checkStack(w http.ResponseWriter, r *http.Request, _ map[string]st
 		if n > stackStepsMax {
 			return api.Errorf(api.Invalid, "the stack has more than %d objects: split it into several stacks",
 				stackStepsMax)
+		}
+		var service swarm.ServiceSpec
+		if step.Kind == api.KindService && json.Unmarshal(step.Spec, &service.Annotations) == nil {
+			consents[service.Name] = takeConsent(&service)
 		}
 		before := dry.store().View()
 		if dry.applyStep(ctx, step) != nil {
@@ -67,6 +72,9 @@ func (a *API) checkStack(w http.ResponseWriter, r *http.Request, _ map[string]st
 		if err := dry.applyStep(ctx, step); err != nil {
 			result.Errors = append(result.Errors, fmt.Sprintf("%s %s: %v", step.Kind, step.Name, err))
 		}
+	}
+	if len(result.Errors) == 0 { // the caller may then change all of the services
+		a.judgeDeployment(ctx, initial, dry.store().View(), consents, &result)
 	}
 	return wire.WriteJSON(w, http.StatusOK, result)
 }

@@ -12,6 +12,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/orchestrate/loss"
 )
 
 // UpdateView is the state that PlanUpdate reads. Its checks return the errors with which the store would reject a
@@ -302,7 +303,7 @@ func (r *updateRound) onlyRejected() bool {
 
 // rollBack makes the previous spec the current one. It leaves no previous spec, since a rollback is never rolled
 // back. It keeps the protections that the failed update has added, because no user would see a warning. It changes
-// nothing if another service has taken a host name or port of the previous spec.
+// nothing if another service has taken a host name or port of the previous spec, or if a task would lose its data.
 func (r *updateRound) rollBack(message string) error {
 	c := *r.s
 	var kept []string
@@ -328,6 +329,13 @@ func (r *updateRound) rollBack(message string) error {
 	}
 	if err != nil {
 		return err
+	}
+	if r.view.Cluster().AgreedVersion().Nodes >= labels.LossVersion {
+		losses, err := loss.OfAutomaticRollback(r.view, r.s, &c)
+		if err != nil {
+			return err
+		}
+		loss.Record(r.view, &c, losses, "")
 	}
 	r.plan = Plan{Ops: []api.Op{api.Update(&c)}}
 	return nil

@@ -68,6 +68,8 @@ func OfService(now time.Time, v View, s *api.Service, tasks []*api.Task) Finding
 	c.imageUpdate()
 	c.autoUpdate()
 	c.backup()
+	c.losses()
+	c.keptFiles()
 	return c.Findings
 }
 

@@ -35,7 +35,8 @@ func (d *Daemon) newAPI() (_ http.Handler, err error) {
 		Store: d.shownStore, Proposer: d.cluster, Lifecycle: d.cluster, LocalNetworks: localNetworks{d},
 		ResolveError: d.images.ResolveError, AddressPools: d.cfg.AddressPools, SubnetSize: d.cfg.SubnetSize,
 		Logs: d.clusterLogs().Serve, NodeVolumes: d.nodeVolumes, Self: d.selfAsNode, PinImage: d.images.Pin,
-		Committed: d.countRestarts,
+		ImageVolumes: d.images.Volumes,
+		Committed:    d.countRestarts,
 	})
 	events := engineapi.OpenEvents(d.path("events"), d.cfg.Logger)
 	d.containers = agent.NewContainers(d.host.Runtime, events.EmitContainer)

@@ -1,0 +1,75 @@
+package loss
+
+import (
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/api"
+)
+
+// recordedMax is the number of losses that a service stores. Older entries are dropped first.
+const recordedMax = 16
+
+// Record stores new losses in a service, and removes the losses that are confirmed or have ended. It also stores which
+// uploads may replace an application's files. confirmed is a value of labels.ConfirmLoss.
+func Record(v View, s *api.Service, losses []api.Loss, confirmed string) {
+	var recorded []api.Loss
+	for _, l := range append(Lasting(v, s), losses...) {
+		if !l.ConfirmedBy(confirmed) && l.Kind != api.LossOverwritten && !slices.Contains(recorded, l) {
+			recorded = append(recorded, l)
+		}
+	}
+	s.Losses = recorded[max(len(recorded)-recordedMax, 0):]
+
+	var archives []string
+	for _, ref := range api.FileRefs(s.Spec.TaskTemplate.ContainerSpec) {
+		target := ref.ArchiveTarget()
+		if target == "" {
+			continue
+		}
+		upload := api.Loss{Name: storageAt(s, target).volume(1)}
+		if upload.Name != "" && (upload.ConfirmedBy(confirmed) || slices.Contains(s.ConfirmedArchives, ref.ID)) {
+			archives = append(archives, ref.ID)
+		}
+	}
+	s.ConfirmedArchives = archives
+}
+
+// Lasting returns the recorded losses of a service that still apply.
+func Lasting(v View, s *api.Service) []api.Loss {
+	return slices.DeleteFunc(slices.Clone(s.Losses), func(l api.Loss) bool {
+		if l.Kind == api.LossSecondWriter {
+			other := v.ServiceByName(l.Writer())
+			return other == nil || !keepsRunning(other) || !writesBeside(s, other)
+		}
+		// Nodes stop reporting a path that no service mounts, so its removal is never known.
+		return sees(s, l) || !api.IsHostPath(l.Name) && len(holders(v, l.Name)) == 0
+	})
+}
+
+// OfAutomaticRollback returns the data that a project's service leaves behind if the leader rolls it back to next. It
+// returns an error if a task is still running with that data, so that an operator can decide.
+func OfAutomaticRollback(v View, s, next *api.Service) (losses []api.Loss, err error) {
+	if !inProject(s) {
+		return nil, nil
+	}
+	for _, r := range detached(v, s, next) {
+		// The leader cannot ask whether a volume contains more than uploaded files.
+		if r.IfUnknown < Reject || strings.HasPrefix(r.Name, s.Ref().Stack+api.FilesVolumeInfix) {
+			continue
+		}
+		for _, t := range v.TasksByService(s.ID) {
+			switch {
+			case t.SpecVersion != s.SpecVersion || t.StartedAt.IsZero():
+			case t.Status.State == swarm.TaskStateRunning:
+				return nil, errors.New("a task is using " + describe(r.Name) + ", which the previous version lacks")
+			case !slices.Contains(losses, r.Loss):
+				losses = append(losses, r.Loss)
+			}
+		}
+	}
+	return losses, nil
+}
