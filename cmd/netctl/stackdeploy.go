@@ -26,8 +26,9 @@ type stackDeployer struct {
 	timeout time.Duration
 	// allowUpload lists paths outside the project that need no confirmation.
 	allowUpload []string
+	confirmLoss []string
 
-	dryRun, detach, quiet bool
+	dryRun, detach, quiet, renewAnonymous bool
 }
 
 func extendDeploy(docker command.Cli, deploy *cobra.Command) {
@@ -36,6 +37,8 @@ func extendDeploy(docker command.Cli, deploy *cobra.Command) {
 	d.flags.BoolVar(&d.from.Project, "project", false, "Deploy a new stack with its project's files and builds")
 	d.addWaitFlags()
 	d.flags.StringArrayVar(&d.allowUpload, "allow-upload", nil, "Allow uploads from a path outside the project")
+	d.flags.StringArrayVar(&d.confirmLoss, "confirm-loss", nil, "Accept a loss of data, by the name in the error")
+	d.flags.BoolVarP(&d.renewAnonymous, "renew-anon-volumes", "V", false, "Give a project new anonymous volumes")
 	d.addBuildFlags()
 	deploy.Long = `Deploy a new stack or update an existing stack.
 
@@ -119,7 +122,7 @@ func (d *stackDeployer) run(ctx context.Context) error {
 		return err
 	}
 	d.from.Project = s.InProject()
-	if err := s.Check(ctx, docker.Client(), untimedClient(docker), d.options.Prune); err != nil {
+	if err := d.check(ctx, s); err != nil {
 		printNotes(docker, s.Notes)
 		return err
 	}
@@ -133,6 +136,27 @@ func (d *stackDeployer) run(ctx context.Context) error {
 		return err
 	}
 	return d.deploy(ctx, s)
+}
+
+// check lets the managers validate the stack. On a terminal, it asks about each loss of data.
+func (d *stackDeployer) check(ctx context.Context, s *stackfile.Stack) error {
+	if d.renewAnonymous && !s.InProject() {
+		return errors.New("--renew-anon-volumes requires project mode: in other stacks, every task gets new volumes")
+	}
+	s.ConfirmedLosses, s.RenewAnonymous = d.confirmLoss, d.renewAnonymous
+	err := s.Check(ctx, d.docker.Client(), untimedClient(d.docker), d.options.Prune)
+	rejected, isLoss := errors.AsType[*stackfile.LossError](err)
+	if !isLoss || d.dryRun {
+		return err
+	}
+	for _, l := range rejected.Losses {
+		question := fmt.Sprintf("After this deployment, %s.\nTo keep the data, %s.\nDeploy anyway?", l.Message, l.Advice)
+		if !confirm(ctx, d.docker, question) {
+			return err
+		}
+		s.ConfirmedLosses = append(s.ConfirmedLosses, l.Name)
+	}
+	return s.Check(ctx, d.docker.Client(), untimedClient(d.docker), d.options.Prune)
 }
 
 func (d *stackDeployer) deploy(ctx context.Context, s *stackfile.Stack) error {

@@ -78,6 +78,9 @@ func (a *applier) putService(ctx context.Context, c serviceChange) error {
 		if err == nil {
 			a.serviceIDs = append(a.serviceIDs, created.ID)
 		}
+		if a.stack.projectMode {
+			a.warn(spec.Name, created.Warnings)
+		}
 		return err
 	}
 	updated, err := a.cluster.ServiceUpdate(ctx, c.have.ID,
@@ -86,10 +89,15 @@ func (a *applier) putService(ctx context.Context, c serviceChange) error {
 		return err
 	}
 	a.serviceIDs = append(a.serviceIDs, c.have.ID)
-	for _, warning := range updated.Warnings {
-		if !slices.Contains(a.stack.Notes, "service "+spec.Name+": "+warning) { // Check has reported the others
+	a.warn(spec.Name, updated.Warnings)
+	return nil
+}
+
+// warn prints the warnings of a response that Check has not reported.
+func (a *applier) warn(service string, warnings []string) {
+	for _, warning := range warnings {
+		if !slices.Contains(a.stack.Notes, warning) && !slices.Contains(a.stack.Notes, "service "+service+": "+warning) {
 			fmt.Fprintln(a.warnings, warning)
 		}
 	}
-	return nil
 }

@@ -43,9 +43,18 @@ func (s *Stack) Check(ctx context.Context, c dockerclient.APIClient, daemon clie
 			"deployer role")
 	case err != nil:
 		return fmt.Errorf("%w: %w", ErrNotValidated, err)
-	case len(result.Errors) > 0:
+	case len(result.Losses) > 0:
+		return &LossError{&rejection{"the deployment would lose data", result.Errors}, result.Losses}
+	}
+	if !prune && (s.projectMode || len(result.Errors) > 0) { // a renamed service conflicts with its old ports
+		if err := s.noteOrphans(ctx, c); err != nil {
+			return err
+		}
+	}
+	if len(result.Errors) > 0 {
 		return &rejection{"the managers rejected the stack", result.Errors}
 	}
+	s.guarded = result.Guarded
 	for name, a := range s.archives {
 		a.id = cmp.Or(result.Archives[name], a.id)
 	}

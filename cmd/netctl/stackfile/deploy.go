@@ -10,7 +10,6 @@ import (
 
 	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli/compose/convert"
-	oldtypes "github.com/docker/cli/cli/compose/types"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
@@ -110,12 +109,8 @@ func (d deployment) prune(ctx context.Context) error {
 	if !d.Prune {
 		return nil
 	}
-	running, err := listServices(ctx, d.cluster, d.name)
-	for _, have := range running {
-		key := d.namespace().Descope(have.Spec.Name)
-		if slices.ContainsFunc(d.Config.Services, func(s oldtypes.ServiceConfig) bool { return s.Name == key }) {
-			continue
-		}
+	orphans, err := d.orphans(ctx, d.cluster)
+	for _, have := range orphans {
 		fmt.Fprintln(d.Progress, "Removing service", have.Spec.Name)
 		if err := d.target.removeService(ctx, have); err != nil && !errdefs.IsNotFound(err) {
 			return fmt.Errorf("failed to remove service %s: %w", have.Spec.Name, err)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -25,6 +26,8 @@ type serviceChange struct {
 	// spec is what the files ask for. It refers to networks by name.
 	spec         swarm.ServiceSpec
 	registryAuth string
+	// requestLabels apply only to the request, so they are not compared with the running service.
+	requestLabels map[string]string
 }
 
 // serviceSpecs returns the services of the files by their keys. The client supplies the IDs of secrets and configs.
@@ -82,6 +85,7 @@ func (d deployment) putServices(ctx context.Context) error {
 			fmt.Fprintln(d.Progress, "Creating service", name)
 		}
 		change, err := d.changeOf(ctx, id, specs[key], networks)
+		change.requestLabels = d.requestLabels(&change.spec, specs)
 		send := func() error {
 			err := d.target.putService(ctx, change)
 			// If the look-up of PlanBuilds has found different images on the nodes, the manager rejects the name once.
@@ -189,10 +193,17 @@ func distinct(platforms []swarm.Platform) (out []swarm.Platform) {
 	return out
 }
 
-// request returns the specification to send. It keeps the parts of the running service that mean the same as the new
-// ones. The managers compare field by field, so they would replace tasks for a default that is spelled out, or for
-// another order of variables.
+// request returns the specification to send.
 func (c serviceChange) request() (swarm.ServiceSpec, error) {
+	spec, err := c.merged()
+	spec.Labels = maps.Clone(spec.Labels)
+	maps.Copy(spec.Labels, c.requestLabels)
+	return spec, err
+}
+
+// merged keeps the parts of the running service that mean the same as the new ones. The managers compare field by
+// field, so they would replace tasks for a default that is spelled out, or for another order of variables.
+func (c serviceChange) merged() (swarm.ServiceSpec, error) {
 	next := c.spec
 	if c.have == nil {
 		return next, nil

@@ -18,6 +18,8 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
+
+	"shoal/control/api"
 )
 
 // maxAmount keeps nano-CPUs and bytes from overflowing. The managers enforce the actual limits.
@@ -65,7 +67,7 @@ func (e Edit) Plan(ctx context.Context, c client.APIClient, id string) (plan Edi
 	}
 	after.TaskTemplate.Networks = service.named.TaskTemplate.Networks
 	r := &preview{stack: service.Spec.Labels[convert.LabelNamespace]}
-	if err := r.compareService(service.named, after); err != nil {
+	if err := r.compareService(service.named, api.WithoutAnonymousNames(after)); err != nil {
 		return plan, err
 	}
 	plan.Changes, plan.Version = r.plan.Changes, service.Version.Index // the notes apply only to deployments

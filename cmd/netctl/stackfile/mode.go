@@ -21,7 +21,14 @@ func ProjectMode(ctx context.Context, c dockerclient.APIClient, daemon client.Cl
 	if err != nil {
 		return false, err
 	}
-	current := slices.ContainsFunc(running, func(s swarm.Service) bool { return labels.InProject(s.Spec.Labels) })
+	current := slices.ContainsFunc(running, func(s swarm.Service) bool {
+		return labels.InProject(s.Spec.Labels) || api.UsesProjectVolumes(&s.Spec)
+	})
+	if len(running) > 0 && !current && requested != nil && *requested { // another client may have removed the labels
+		if current, err = wasProject(ctx, daemon, stack, running); err != nil {
+			return false, err
+		}
+	}
 	switch {
 	case len(running) > 0 && requested != nil && *requested != current:
 		return false, fmt.Errorf("stack %s was created with --project=%t, and its data would not follow a change of "+
@@ -36,6 +43,15 @@ func ProjectMode(ctx context.Context, c dockerclient.APIClient, daemon client.Cl
 		return false, err
 	}
 	if c := info.Info.Swarm.Cluster; c != nil && labels.Value(c.Spec.Labels, labels.DefaultProject) == "true" {
+		return true, nil
+	}
+	return hasProjectVolumes(ctx, daemon, stack)
+}
+
+func wasProject(ctx context.Context, daemon client.Client, stack string, running []swarm.Service) (bool, error) {
+	if slices.ContainsFunc(running, func(s swarm.Service) bool {
+		return s.PreviousSpec != nil && labels.InProject(s.PreviousSpec.Labels)
+	}) {
 		return true, nil
 	}
 	return hasProjectVolumes(ctx, daemon, stack)

@@ -9,12 +9,14 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
+
+	"shoal/control/api"
 )
 
 // runningService is a service as the managers store it.
 type runningService struct {
 	swarm.Service
-	// named is the specification with the names of its networks instead of their IDs, as in a file.
+	// named is the specification as in a file: networks have names instead of IDs, and anonymous volumes have none.
 	named swarm.ServiceSpec
 	raw   json.RawMessage
 }
@@ -26,7 +28,7 @@ func inspect(ctx context.Context, c client.APIClient, id string, networks map[st
 	if err != nil {
 		return runningService{}, err
 	}
-	s := runningService{found.Service, found.Service.Spec, found.Raw}
+	s := runningService{found.Service, api.WithoutAnonymousNames(found.Service.Spec), found.Raw}
 	s.named.TaskTemplate.Networks = slices.Clone(s.Spec.TaskTemplate.Networks)
 	for i, attachment := range s.Spec.TaskTemplate.Networks {
 		if _, known := networks[attachment.Target]; !known {

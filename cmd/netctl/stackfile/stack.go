@@ -25,6 +25,9 @@ type Stack struct {
 	Config *oldtypes.Config
 	// Notes tell the user what is done in another way than the files say.
 	Notes []string
+	// ConfirmedLosses names the losses of data that the user accepts. RenewAnonymous replaces anonymous volumes.
+	ConfirmedLosses []string
+	RenewAnonymous  bool
 
 	name                  string
 	projectMode, implicit bool
@@ -49,6 +52,8 @@ type Stack struct {
 	builds []*build
 	// daemon is the client that Check has used. The deployment sends network updates through it.
 	daemon *client.Client
+	// guarded is api.StackCheck.Guarded.
+	guarded bool
 	// hidden replaces the values of secrets, for Redact.
 	hidden *strings.Replacer
 }

@@ -1,0 +1,70 @@
+package stackfile
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	oldtypes "github.com/docker/cli/cli/compose/types"
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+
+	"shoal/control/api"
+	"shoal/control/api/labels"
+)
+
+// LossError is the error of Check if the managers would accept the stack with more ConfirmedLosses.
+type LossError struct {
+	error
+	Losses []api.Loss
+}
+
+// Unwrap returns the rejection.
+func (e *LossError) Unwrap() error { return e.error }
+
+// requestLabels returns the labels that tell the managers which losses the deployment of a service accepts.
+func (s *Stack) requestLabels(spec *swarm.ServiceSpec, all map[string]swarm.ServiceSpec) map[string]string {
+	set, confirmed := map[string]string{}, slices.Clone(s.ConfirmedLosses)
+	if own := spec.Labels[labels.ConfirmLoss]; own != "" {
+		confirmed = append(confirmed, own)
+	}
+	// A single request does not show that the files list both services of a shared volume.
+	isShared := func(m mount.Mount) bool {
+		return m.Source != "" && slices.ContainsFunc(api.Mounts(spec), func(own mount.Mount) bool {
+			return own.Source == m.Source
+		})
+	}
+	for other := range maps.Values(all) {
+		if s.guarded && other.Name != spec.Name && slices.ContainsFunc(api.Mounts(&other), isShared) {
+			confirmed = append(confirmed, api.WriterName(other.Name))
+		}
+	}
+	if len(confirmed) > 0 {
+		set[labels.ConfirmLoss] = strings.Join(confirmed, ",")
+	}
+	if s.RenewAnonymous {
+		set[labels.RenewAnonymous] = "true"
+	}
+	return set
+}
+
+// orphans returns the services of the stack that the files do not contain.
+func (s *Stack) orphans(ctx context.Context, c client.APIClient) ([]swarm.Service, error) {
+	running, err := listServices(ctx, c, s.name)
+	return slices.DeleteFunc(running, func(have swarm.Service) bool {
+		key := s.namespace().Descope(have.Spec.Name)
+		return slices.ContainsFunc(s.Config.Services, func(c oldtypes.ServiceConfig) bool { return c.Name == key })
+	}), err
+}
+
+func (s *Stack) noteOrphans(ctx context.Context, c client.APIClient) error {
+	orphans, err := s.orphans(ctx, c)
+	for _, have := range orphans {
+		s.Notes = append(s.Notes, fmt.Sprintf("service %s is not in the files, and keeps running with its ports and "+
+			"volumes: deploy with --prune to remove it", have.Spec.Name))
+	}
+	return err
+}
