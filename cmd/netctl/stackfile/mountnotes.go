@@ -1,7 +1,6 @@
 package stackfile
 
 import (
-	"cmp"
 	"fmt"
 	"path"
 	"regexp"
@@ -10,7 +9,6 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 	oldtypes "github.com/docker/cli/cli/compose/types"
-	"github.com/moby/moby/api/types/mount"
 
 	"shoal/cmd/netctl/mountplan"
 	"shoal/control/api"
@@ -23,7 +21,7 @@ type plannedMount struct {
 	service *oldtypes.ServiceConfig
 	at      mountPoint
 	// relative is the mountplan.Source.Path, if the source belongs to the project.
-	relative, subpath string
+	relative string
 }
 
 func (p *mountPlanner) mounts() (all []plannedMount) {
@@ -39,7 +37,7 @@ func (p *mountPlanner) mounts() (all []plannedMount) {
 				m.Source = d.Source
 			} else if decided {
 				m.Type = types.VolumeTypeVolume
-				m.Source, m.subpath = d.Volume(p.name, m.relative)
+				m.Source, _ = d.Volume(p.name, m.relative)
 			}
 			all = append(all, m)
 		}
@@ -96,7 +94,7 @@ func (p *mountPlanner) warn() {
 		}
 	}
 	for _, m := range p.mounts() {
-		add(m.at.service, p.missingSource(m), p.changedSource(m), p.losableData(m), p.separatePart(m), localSocket(m))
+		add(m.at.service, p.missingSource(m), p.losableData(m), p.separatePart(m), localSocket(m))
 	}
 	for _, s := range p.Config.Services {
 		if routesWithTraefik(s.Labels) && !routesWithTraefik(s.Deploy.Labels) {
@@ -136,19 +134,6 @@ func (p *mountPlanner) missingSource(m plannedMount) string {
 	return ""
 }
 
-func (p *mountPlanner) changedSource(m plannedMount) string {
-	old := p.running[m.at]
-	before := path.Join(old.Source, cmp.Or(old.VolumeOptions, &mount.VolumeOptions{}).Subpath)
-	after := path.Join(m.Source, m.subpath)
-	if old.Source == "" || old.ReadOnly || before == after ||
-		old.Source == m.Source && m.subpath == "" && p.decisions[m.relative].Kind == mountplan.Files || // a single file
-		old.Type != mount.TypeBind && m.Type != types.VolumeTypeBind && m.relative == "" {
-		return ""
-	}
-	return fmt.Sprintf("the source of %s changes from %s to %s: the existing data is kept, but the service no longer "+
-		"sees it", m.Target, before, cmp.Or(after, "a copy for each task"))
-}
-
 // pinning matches a constraint with which users keep a task on its node.
 var pinning = regexp.MustCompile(`(?i)^\s*node\.(id|hostname|labels\.[^=!]+)\s*==`)
 
@@ -156,7 +141,7 @@ func (p *mountPlanner) losableData(m plannedMount) string {
 	deploy := m.service.Deploy
 	switch {
 	case m.ReadOnly, labels.Value(deploy.Labels, labels.Volume) == labels.VolumeMove:
-	case m.Type == types.VolumeTypeVolume && m.Source == "":
+	case !p.projectMode && m.Type == types.VolumeTypeVolume && m.Source == "":
 		return m.Target + " is an anonymous volume, so every new task starts without its data: name the volume to " +
 			"keep the data"
 	case m.isGlobal(), slices.ContainsFunc(deploy.Placement.Constraints, pinning.MatchString):

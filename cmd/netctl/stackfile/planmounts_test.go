@@ -165,8 +165,11 @@ func TestSecondCheckoutKeepsDecisions(t *testing.T) {
 	if got := string(m.services["shop_a"]); got != want {
 		t.Errorf("the exported file changed the service:\n%s\nwant:\n%s", got, want)
 	}
-	if _, got := plannedMounts(t, checkoutWith(t, "volumes: [./other:/d]"), m, second); !strings.Contains(got,
-		"changes from shop_dir-new to shop_dir-other") {
+}
+
+func TestAnonymousVolumeOfProjectHasNoWarning(t *testing.T) {
+	s, got := plannedMounts(t, checkoutWith(t, "volumes: [/d]"), newManagers(), &pathDaemon{})
+	if s == nil || strings.Contains(got, "warning") {
 		t.Error(got)
 	}
 }
