@@ -134,6 +134,7 @@ func (s *service) order() {
 			s.note("depends_on: restart is ignored, so the service is not restarted when %s restarts", name)
 		}
 		if s.config.DependsOn[name].Condition == types.ServiceConditionCompletedSuccessfully {
+			s.runOnce(name)
 			other := s.top.at("services", name, "deploy")
 			if other.setDefault("mode", "replicated-job"); !strings.HasSuffix(other.text("mode"), "-job") {
 				s.note("depends_on: the service waits only until %s is running, because a service in %s mode never "+
@@ -148,6 +149,17 @@ func (s *service) order() {
 	}
 	if len(first) > 0 {
 		s.label("depends_on", labels.DependsOn, strings.Join(first, ","))
+	}
+}
+
+// runOnce gives a dependency that becomes a job the default of Compose, which never repeats a failed migration.
+func (s *service) runOnce(name string) {
+	switch deploy := s.top.at("services", name, "deploy"); {
+	case deploy["mode"] != nil, deploy["restart_policy"] != nil, s.project.Services[name].Restart != "":
+	case s.projectMode:
+		deploy.at("restart_policy")["condition"] = "none"
+	default:
+		s.note(`depends_on: %s is repeated until it succeeds: to run it only once, give it restart: "no"`, name)
 	}
 }
 
