@@ -29,11 +29,13 @@ type style struct {
 }
 
 // encode returns a file as YAML.
-func (s style) encode(file mapping) ([]byte, error) {
+func (s style) encode(file mapping) ([]byte, error) { return encodeNode(s.node(file)) }
+
+func encodeNode(n *yaml.Node) ([]byte, error) {
 	var out bytes.Buffer
 	encoder := yaml.NewEncoder(&out)
 	encoder.SetIndent(2)
-	err := encoder.Encode(s.node(file))
+	err := encoder.Encode(n)
 	err = cmp.Or(err, encoder.Close())
 	return out.Bytes(), err
 }

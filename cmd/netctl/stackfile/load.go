@@ -108,7 +108,7 @@ func (f files) model(ctx context.Context, option func(*loader.Options)) (_ mappi
 	model, err := loader.LoadModelWithContext(ctx, f.details, func(o *loader.Options) {
 		o.SetProjectName(f.projectName(), true)
 		o.Interpolate.Substitute = func(text string, lookup template.Mapping) (string, error) {
-			return template.Substitute(text, inserted.of(lookup))
+			return template.Substitute(text, f.prescan.private.recording(inserted.of(lookup)))
 		}
 	}, option)
 	if err != nil {
@@ -154,6 +154,10 @@ func (f files) project(ctx context.Context, s *Stack) (_ *types.Project, err err
 	options.SetProjectName(f.projectName(), true)
 	project, err := loader.ModelToProject(model, &options, f.details)
 	if err != nil {
+		return nil, err
+	}
+	s.private = f.prescan.private
+	if err := s.private.addInherited(project, model); err != nil {
 		return nil, err
 	}
 	s.takeEnvFiles(project)

@@ -57,10 +57,15 @@ func (s *Stack) Plan(ctx context.Context, c client.APIClient, o Options) (Plan, 
 	apispec.SortBy(r.plan.Changes, func(c Change) string {
 		return fmt.Sprint(slices.Index([]string{"service", "network", "secret", "config"}, c.Kind), c.Name)
 	})
-	for _, c := range r.plan.Changes {
-		for i := range c.Lines {
-			c.Lines[i].Text = s.Redact(c.Lines[i].Text)
+	for i, c := range r.plan.Changes {
+		lines, err := s.conceal(c.Lines)
+		if err != nil {
+			return Plan{}, fmt.Errorf("hide the variables of %s %s: %w", c.Kind, c.Name, err)
 		}
+		for j := range lines {
+			lines[j].Text = s.Redact(lines[j].Text)
+		}
+		r.plan.Changes[i].Lines = lines
 	}
 	for i, note := range r.plan.Notes {
 		r.plan.Notes[i] = s.Redact(note)

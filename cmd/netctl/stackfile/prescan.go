@@ -41,6 +41,8 @@ type prescan struct {
 	notes, unsafe []string
 	// oldDrops names the keys that docker stack deploy would drop, and oldLoses the restrictions among them.
 	oldDrops, oldLoses []string
+	// private collects the values of variables, also while compose-go reads the files.
+	private privateValues
 	// hint is what pasted has found first, to be added to an error of compose-go.
 	hint string
 	// sealed is set for a pasted file: the prescan opens no other.
@@ -71,6 +73,7 @@ func surveyOf(details types.ConfigDetails) (*prescan, error) {
 }
 
 func (s *prescan) measure(details types.ConfigDetails) error {
+	s.private = privateValues{}
 	s.inserted.limit = composeBytesMax
 	for _, f := range details.ConfigFiles {
 		documents, err := s.parse(f.Filename, f.Content)
@@ -272,6 +275,9 @@ func (s *prescan) include(at place, entry any) error {
 		if err := s.plainVariables(at, name, vars); err != nil {
 			return err
 		}
+	}
+	for _, value := range vars {
+		s.private.add(value)
 	}
 	inner.env = at.env.Clone().Merge(vars)
 	for _, name := range names {

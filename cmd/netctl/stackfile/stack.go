@@ -39,6 +39,7 @@ type Stack struct {
 	pasted     bool
 	// contentFiles lists the local files of secrets, configs and variables in project mode.
 	contentFiles []string
+	private      privateValues
 	// impossible and unsafe describe the keys that a stack cannot have. Leaving out an unsafe key would widen access.
 	impossible, unsafe []string
 	// amendments has the rest for services, contents that of secrets and configs, and networks that of networks; all
