@@ -11,6 +11,16 @@ import (
 )
 
 func (d *stackDeployer) planMounts(ctx context.Context, s *stackfile.Stack) error {
+	if d.docker.In().IsTerminal() && !d.dryRun {
+		s.Ask = func(question string) bool { return ctx.Err() == nil && confirm(ctx, d.docker, question) }
+	}
+	for _, allowed := range d.allowUpload {
+		name, err := filepath.Abs(allowed)
+		if err != nil {
+			return err
+		}
+		s.AllowedUploads = append(s.AllowedUploads, name)
+	}
 	return s.PlanMounts(ctx, d.docker.Client(), untimedClient(d.docker), d.uploadApproval(ctx))
 }
 
@@ -24,8 +34,9 @@ func (d *stackDeployer) uploadApproval(ctx context.Context) func(outside []strin
 			}
 			outside = slices.DeleteFunc(outside, func(name string) bool { return mountplan.Contains(dir, name) })
 		}
+		// A dry run asks nothing, but it requires --allow-upload, because it sends the files for validation.
 		question := fmt.Sprintf("Upload %q from outside the project to the cluster?", outside)
-		if len(outside) == 0 || confirm(ctx, d.docker, question) {
+		if len(outside) == 0 || !d.dryRun && confirm(ctx, d.docker, question) {
 			return nil
 		}
 		return fmt.Errorf("nothing was deployed, because the stack would upload %q from outside the project: "+

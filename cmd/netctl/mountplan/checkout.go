@@ -11,6 +11,9 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/moby/patternmatcher"
+	"github.com/moby/patternmatcher/ignorefile"
 )
 
 // markers are files that do not count as the content of a directory.
@@ -75,7 +78,7 @@ func ContentOf(name string) (Content, error) {
 	case errors.Is(err, fs.ErrNotExist):
 		return Missing, nil
 	case errors.Is(err, fs.ErrPermission): // a database in a local container owns it
-		return Ignored, nil
+		return Unreadable, nil
 	}
 	return content, err
 }
@@ -91,17 +94,68 @@ func (c Checkout) Ignores(ctx context.Context, dir string) (bool, error) {
 	return visibleToGit(ctx, c.dir)
 }
 
+// InGit reports whether the project is in a git work tree.
+func (c Checkout) InGit() bool { return c.inGit }
+
+// GitIgnored returns the names, which are relative to dir, that git ignores. It returns none if git ignores all of dir.
+func (c Checkout) GitIgnored(ctx context.Context, dir string, names []string) ([]string, error) {
+	if !c.inGit || !Contains(c.root, dir) {
+		return nil, nil
+	}
+	if visible, err := visibleToGit(ctx, dir); !visible {
+		return nil, err
+	}
+	ignored, err := listFiles(ctx, dir, "--ignored")
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !ignored[name] }), err
+}
+
+// Ignored is GitIgnored, except that a project without git uses its .dockerignore. dir contains no symbolic link.
+func (c Checkout) Ignored(ctx context.Context, dir string, names []string) (ignored []string, err error) {
+	ignoreFile := filepath.Join(c.dir, ".dockerignore")
+	if info, err := os.Stat(ignoreFile); c.inGit || err != nil || !info.Mode().IsRegular() || !Contains(c.dir, dir) {
+		return c.GitIgnored(ctx, dir, names)
+	}
+	text, readErr := os.ReadFile(ignoreFile)
+	patterns, parseErr := ignorefile.ReadAll(strings.NewReader(string(text)))
+	matcher, patternErr := patternmatcher.New(patterns)
+	prefix, err := filepath.Rel(c.dir, dir)
+	if err := errors.Join(readErr, parseErr, patternErr, err); err != nil {
+		return nil, fmt.Errorf("read %s: %w", ignoreFile, err)
+	}
+	for _, name := range names {
+		if matches, err := matcher.MatchesOrParentMatches(filepath.Join(prefix, name)); err != nil {
+			return nil, fmt.Errorf("apply %s: %w", ignoreFile, err)
+		} else if matches {
+			ignored = append(ignored, name)
+		}
+	}
+	if len(ignored) == len(names) {
+		return nil, nil
+	}
+	return ignored, nil
+}
+
 func visibleToGit(ctx context.Context, dir string) (bool, error) {
+	visible, err := listFiles(ctx, dir, "--cached")
+	return len(visible) > 0, err
+}
+
+// listFiles returns the files that git ls-files --others prints with another option, except for markers.
+func listFiles(ctx context.Context, dir, option string) (map[string]bool, error) {
 	// core.fsmonitor would run a command from the configuration of a downloaded repository.
-	git := exec.CommandContext(ctx, "git", "-C", dir, "-c", "core.fsmonitor=", "ls-files", "-z", "--cached", "--others",
+	git := exec.CommandContext(ctx, "git", "-C", dir, "-c", "core.fsmonitor=", "ls-files", "-z", option, "--others",
 		"--exclude-standard")
 	var stderr strings.Builder
 	git.Stderr = &stderr
 	out, err := git.Output()
 	if err != nil {
-		return false, fmt.Errorf("run git in %s: %s", dir, strings.TrimSpace(err.Error()+" "+stderr.String()))
+		return nil, fmt.Errorf("run git in %s: %s", dir, strings.TrimSpace(err.Error()+" "+stderr.String()))
 	}
-	return slices.ContainsFunc(strings.Split(string(out), "\x00"), func(name string) bool {
-		return name != "" && !slices.Contains(markers, path.Base(name))
-	}), nil
+	names := map[string]bool{}
+	for name := range strings.SplitSeq(string(out), "\x00") {
+		if name != "" && !slices.Contains(markers, path.Base(name)) {
+			names[name] = true
+		}
+	}
+	return names, nil
 }

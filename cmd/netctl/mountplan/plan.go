@@ -38,7 +38,9 @@ const (
 	Missing Content = iota
 	// Empty is a directory that contains at most directories and files such as .gitkeep.
 	Empty
-	// Ignored is a directory whose files git ignores, or that the user cannot read.
+	// Unreadable is a directory that the user cannot read.
+	Unreadable
+	// Ignored is a directory whose files git ignores.
 	Ignored
 	Directory
 	File
@@ -74,13 +76,16 @@ type Decision struct {
 	// Uploaded is set if the root of the volume is an upload. Such a volume has another name than a data volume, so
 	// that the decision is still known after the stack was removed.
 	Uploaded bool `json:",omitempty"`
+	// Empty is set for a read-only directory that has never contained files. It may be missing in a checkout, and can
+	// still become data.
+	Empty bool `json:",omitempty"`
 }
 
 // ValidFor reports whether Plan could have returned the decision for a Path.
 func (d Decision) ValidFor(source string) bool {
 	_, inside := Inside(d.Source, source)
-	return d.Kind == Host || d == Decision{Kind: Files} ||
-		(d.Kind == Data || d.Kind == Files) && d.Source != "" && inside
+	return d.Kind == Host || d == Decision{Kind: Files, Empty: d.Empty} ||
+		(d.Kind == Data || d.Kind == Files) && !d.Empty && d.Source != "" && inside
 }
 
 // Cluster is the state that the decisions depend on.
@@ -102,7 +107,7 @@ func Plan(sources []Source, c Cluster) (decisions map[string]Decision, problems 
 	slices.SortStableFunc(p.sources, func(a, b Source) int { return cmp.Compare(len(a.Local), len(b.Local)) })
 	for _, s := range p.sources {
 		d, problem := p.decide(s)
-		if d.Kind == Files && s.Content == Missing {
+		if d.Kind == Files && s.Content == Missing && !d.Empty {
 			problem = "is deployed by upload, but does not exist on this machine: restore it, or set " + Key + ": data"
 		}
 		if d.Kind == Host && !path.IsAbs(d.Source) {
@@ -124,25 +129,31 @@ type planner struct {
 
 func (p planner) decide(s Source) (d Decision, problem string) {
 	previous, outer := p.Stored(s.Path), p.enclosing(s.Path)
-	kind := cmp.Or(s.Override, previous.Kind)
+	inWrittenUpload := outer.Uploaded && Written(p.sources, outer.Source)
+	kind := s.Override
+	if !previous.Empty {
+		kind = cmp.Or(kind, previous.Kind)
+	}
 	switch {
 	case kind != "":
 	case outer.Kind == Data && s.Content <= Ignored:
 		kind = Data
 	case outer.Kind == Host, s.OnNode:
 		kind = Host
-	case len(p.Unreachable) > 0:
+	case len(p.Unreachable) > 0 && !previous.Empty:
 		return d, fmt.Sprintf("could not be checked on %s: restore or remove the node, or set %s to data, files or "+
 			"host", strings.Join(p.Unreachable, ", "), Key)
-	case s.Content == Missing && NamedLikeFile(s.Path):
+	case s.Content == Missing && NamedLikeFile(s.Path) && !previous.Empty:
 		return d, "does not exist: create the file, or create an empty directory if it is meant for data"
-	case s.Content <= Empty, s.Content == Ignored && p.written(s.Path):
+	case s.Content <= Ignored && Written(p.sources, s.Path), s.Content <= Empty && inWrittenUpload:
 		kind = Data
+	case s.Content <= Empty:
+		return Decision{Kind: Files, Empty: true}, ""
 	default:
 		kind = Files
 	}
 	switch {
-	case kind == Files && !s.Writable && (s.Content == File || !outer.Uploaded || !p.written(outer.Source)):
+	case kind == Files && !s.Writable && (s.Content == File || !inWrittenUpload):
 		return Decision{Kind: Files}, ""
 	case previous.holds(kind):
 		d = previous
@@ -167,7 +178,7 @@ func (c Cluster) Stored(source string) Decision {
 	if d, has := c.Previous[source]; has {
 		return d
 	}
-	for _, d := range []Decision{{Data, source, false}, {Files, source, true}} {
+	for _, d := range []Decision{{Kind: Data, Source: source}, {Kind: Files, Source: source, Uploaded: true}} {
 		if name, _ := d.Volume(c.Stack, source); slices.Contains(c.Volumes, name) {
 			return d
 		}
@@ -190,9 +201,9 @@ func (p planner) enclosing(inner string) Decision {
 	return Decision{}
 }
 
-// written reports whether a service can write to a directory or to a part of it.
-func (p planner) written(dir string) bool {
-	return slices.ContainsFunc(p.sources, func(s Source) bool {
+// Written reports whether a service can write to a directory or to a part of it.
+func Written(sources []Source, dir string) bool {
+	return slices.ContainsFunc(sources, func(s Source) bool {
 		_, inside := Inside(dir, s.Path)
 		return inside && s.Writable
 	})

@@ -7,6 +7,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io/fs"
 	"path"
 	"path/filepath"
 	"slices"
@@ -29,6 +30,7 @@ type fileMount struct {
 	// Service is the name of the service in the swarm. Target is the clean path in the container.
 	Service, Target string
 	// Source is the local file or directory, and must not be a link. Exclude lists paths relative to Source.
+	// Without a Source, the upload is an empty directory.
 	Source  string
 	Exclude []string
 	// Volume receives the files at Subpath. For a single file, Subpath defaults to the file's name. Without a volume,
@@ -43,6 +45,8 @@ type archive struct {
 	fileMount
 	data    []byte
 	warning string
+	// files lists the files in an uploaded directory.
+	files []string
 	// id identifies the version with this content. It is empty until the managers have seen the content.
 	id string
 }
@@ -52,9 +56,12 @@ func (f fileMount) secretName() string {
 }
 
 // packFiles adds the archive of a local source to the stack.
-func (s *Stack) packFiles(f fileMount) error {
+func (s *Stack) packFiles(f fileMount) (err error) {
 	a := &archive{fileMount: f}
-	entries, err := filearchive.Collect(f.Source, f.Exclude)
+	entries := []filearchive.Entry{{Path: ".", Mode: fs.ModeDir | 0o755}}
+	if f.Source != "" {
+		entries, err = filearchive.Collect(f.Source, f.Exclude)
+	}
 	if err == nil {
 		a.data, err = filearchive.Encode(entries)
 	}
@@ -75,6 +82,11 @@ func (s *Stack) packFiles(f fileMount) error {
 		return fmt.Errorf("invalid mount target %q: use an absolute path other than /", f.Target)
 	case !entries[0].Mode.IsDir():
 		a.Subpath = cmp.Or(f.Subpath, filepath.Base(f.Source))
+	}
+	for _, e := range entries {
+		if e.Path != "." && e.Mode.IsRegular() {
+			a.files = append(a.files, e.Path)
+		}
 	}
 	a.warning, s.archives[f.secretName()] = lineEndsWarning(f.Source, entries), a
 	return nil

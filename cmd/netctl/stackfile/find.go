@@ -32,7 +32,7 @@ func (s *Source) FindFiles() error {
 		return errors.New("there is no compose.yaml or docker-compose.yml in this directory or its parents: " +
 			"specify a Compose file with --compose-file (-c)")
 	}
-	s.Files = options.ConfigPaths
+	s.Files, s.found = options.ConfigPaths, true
 	// Compose reads .env in both directories, and the working directory takes precedence.
 	if project := filepath.Dir(s.Files[0]); len(s.EnvFiles) == 0 && project != dir {
 		for _, name := range []string{filepath.Join(project, ".env"), filepath.Join(dir, ".env")} {

@@ -69,7 +69,8 @@ func (p *mountPlanner) checkLegacy(ctx context.Context, daemon client.Client) er
 // to a host path would keep them from starting.
 func (p *mountPlanner) leaveProjectMode(ctx context.Context, c dockerclient.APIClient, daemon client.Client) error {
 	uploads := slices.ContainsFunc(p.sources, func(s mountplan.Source) bool {
-		return p.decisions[s.Path].Kind == mountplan.Files || s.Override != "" && p.fallbacks[s.Path] == nil
+		d := p.decisions[s.Path]
+		return d.Kind == mountplan.Files && !d.Empty || s.Override != "" && p.fallbacks[s.Path] == nil
 	})
 	if !p.implicit || !p.projectMode || len(p.services) > 0 || uploads || len(p.pendingBuilds()) > 0 {
 		return nil
@@ -87,6 +88,7 @@ func (p *mountPlanner) leaveProjectMode(ctx context.Context, c dockerclient.APIC
 		p.Notes = append(p.Notes, fmt.Sprintf("the stack is deployed outside project mode, because project mode would "+
 			"keep service %s on one node with %s, but %s", m.at.service, m.Source, reason))
 		p.projectMode, p.binds, p.sources, p.decisions = false, nil, nil, nil
+		clear(p.archives)
 		return nil
 	}
 	return nil

@@ -40,6 +40,9 @@ type Source struct {
 	// Implicit is set for a command line that predates project mode. Whatever project mode would reject is then
 	// deployed as it is outside project mode, unless that would hide existing data or replace a built image.
 	Implicit bool
+
+	// found is set if FindFiles has selected the files.
+	found bool
 }
 
 func (s Source) readOne(name string) (raw []byte, err error) {
@@ -184,6 +187,9 @@ func Load(ctx context.Context, from Source) (*Stack, error) {
 		}
 		if len(stack.unsafe) > 0 {
 			return nil, unsupportedSettings(stack.unsafe)
+		}
+		if from.found {
+			stack.overrides = f.details.ConfigFiles[1:]
 		}
 		return stack, stack.readContents()
 	})

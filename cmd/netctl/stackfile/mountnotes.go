@@ -66,6 +66,10 @@ func (p *mountPlanner) describe() {
 			continue
 		case d.Kind == mountplan.Host:
 			text = "mounted from " + d.Source + " on the nodes, and not uploaded"
+		case d.Empty:
+			volume, _ = mountplan.Decision{Kind: mountplan.Data, Source: s.Path}.Volume(p.name, s.Path)
+			text = fmt.Sprintf("empty until you add files and deploy again: to mount volume %s instead, set %s: data",
+				volume, mountplan.Key)
 		case volume == "":
 			text = "uploaded"
 		case d.Kind == mountplan.Files:

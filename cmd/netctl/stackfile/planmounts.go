@@ -51,6 +51,9 @@ func (s *Stack) PlanMounts(ctx context.Context, c dockerclient.APIClient, daemon
 	if len(s.binds) > api.PathsMax {
 		return fmt.Errorf("the stack has more than %d relative mounts: split it into several stacks", api.PathsMax)
 	}
+	if err := s.confirmOverrides(ctx); err != nil {
+		return err
+	}
 	if len(p.mounts()) > 0 || s.parserErr != nil {
 		if err := p.readRunning(ctx, c); err != nil {
 			return err
@@ -65,6 +68,7 @@ func (s *Stack) PlanMounts(ctx context.Context, c dockerclient.APIClient, daemon
 	if err := p.queryNodes(ctx, daemon); err != nil {
 		return err
 	}
+	p.askAboutDirectories()
 	if err := p.decide(); err != nil {
 		return err
 	}
@@ -72,6 +76,9 @@ func (s *Stack) PlanMounts(ctx context.Context, c dockerclient.APIClient, daemon
 		return err
 	}
 	if err := p.confirmUploads(confirm); err != nil {
+		return err
+	}
+	if err := p.confirmIgnoredUploads(ctx); err != nil {
 		return err
 	}
 	if err := p.apply(); err != nil {
@@ -131,10 +138,10 @@ func (p *mountPlanner) readSources(ctx context.Context) (err error) {
 		if s.Content, err = mountplan.ContentOf(s.Local); err != nil {
 			return fmt.Errorf("read %s: %w", mountplan.Display(key), err)
 		}
-		if s.Content == mountplan.Directory && s.Override == "" && p.isNew(s) {
-			if ignored, err := p.checkout.Ignores(ctx, s.Local); err != nil {
-				p.Notes = append(p.Notes, fmt.Sprintf("warning: .gitignore is not applied: failed to %v", err))
-			} else if ignored {
+		if s.Content == mountplan.Directory && s.Override == "" && (p.isNew(s) || p.cluster.Previous[key].Empty) {
+			ignored, err := p.checkout.Ignores(ctx, s.Local)
+			p.warnAboutIgnoreFile(err)
+			if ignored {
 				s.Content = mountplan.Ignored
 			}
 		}
@@ -234,7 +241,8 @@ func outsideError(target string) error {
 func (p *mountPlanner) uploadsOutside() map[string]string {
 	outside := map[string]string{}
 	for _, s := range p.sources {
-		if target, isOutside := p.checkout.Resolve(s); isOutside && p.decisions[s.Path].Kind == mountplan.Files {
+		d := p.decisions[s.Path]
+		if target, isOutside := p.checkout.Resolve(s); isOutside && d.Kind == mountplan.Files && !d.Empty {
 			outside[s.Path] = target
 		}
 	}
@@ -250,7 +258,11 @@ func (p *mountPlanner) pack() map[string]error {
 			continue
 		}
 		f := p.fileMount(b)
-		f.Source, _ = p.checkout.Resolve(b.Source)
+		// An empty upload requires no confirmation, so it must not read anything outside the project.
+		target, outside := p.checkout.Resolve(b.Source)
+		if _, err := os.Stat(target); !p.decisions[b.Path].Empty || err == nil && !outside {
+			f.Source = target
+		}
 		f.Exclude = p.excluded(b)
 		if err := p.packFiles(f); err != nil {
 			problems[b.Path] = fmt.Errorf("service %s: %w. To mount an empty volume instead, set %s: data", b.service,

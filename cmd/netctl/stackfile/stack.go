@@ -28,6 +28,10 @@ type Stack struct {
 	// ConfirmedLosses names the losses of data that the user accepts. RenewAnonymous replaces anonymous volumes.
 	ConfirmedLosses []string
 	RenewAnonymous  bool
+	// Ask returns the user's reply to a yes-or-no question of PlanMounts. If it is nil, PlanMounts warns instead.
+	Ask func(question string) bool
+	// AllowedUploads lists absolute paths that are uploaded without a question, although an ignore file lists them.
+	AllowedUploads []string
 
 	name                  string
 	projectMode, implicit bool
@@ -39,7 +43,9 @@ type Stack struct {
 	pasted     bool
 	// contentFiles lists the local files of secrets, configs and variables in project mode.
 	contentFiles []string
-	private      privateValues
+	// overrides lists the Compose files after the first file, unless the user has named them.
+	overrides []types.ConfigFile
+	private   privateValues
 	// impossible and unsafe describe the keys that a stack cannot have. Leaving out an unsafe key would widen access.
 	impossible, unsafe []string
 	// amendments has the rest for services, contents that of secrets and configs, and networks that of networks; all
