@@ -34,9 +34,8 @@ func (d *stackDeployer) uploadApproval(ctx context.Context) func(outside []strin
 			}
 			outside = slices.DeleteFunc(outside, func(name string) bool { return mountplan.Contains(dir, name) })
 		}
-		// A dry run asks nothing, but it requires --allow-upload, because it sends the files for validation.
 		question := fmt.Sprintf("Upload %q from outside the project to the cluster?", outside)
-		if len(outside) == 0 || !d.dryRun && confirm(ctx, d.docker, question) {
+		if len(outside) == 0 || confirm(ctx, d.docker, question) {
 			return nil
 		}
 		return fmt.Errorf("nothing was deployed, because the stack would upload %q from outside the project: "+
