@@ -24,8 +24,9 @@ type StackCheck struct {
 	Errors []string `json:",omitempty"`
 	// Losses lists the losses that require a confirmation. Each also has a message in Errors.
 	Losses []Loss `json:",omitempty"`
-	// Guarded is set if the manager has looked for losses, and therefore accepts labels.ConfirmLoss.
-	Guarded bool `json:",omitempty"`
+	// Sharers contains the WriterName of each service that shares storage within the deployment. The requests should
+	// confirm them, because a single request does not show that the files list both services.
+	Sharers []string `json:",omitempty"`
 	// Warnings names the settings of services that have no effect or that risk losing data.
 	Warnings []string `json:",omitempty"`
 }

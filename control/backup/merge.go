@@ -7,6 +7,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/orchestrate/loss"
 	"shoal/control/store"
 )
 
@@ -23,7 +24,7 @@ type MergeResult struct {
 	MissingVolumes []string `json:",omitempty"`
 	// Omitted lists what is left out of the backup of another cluster.
 	Omitted []string `json:",omitempty"`
-	// Warnings name the protections that the restore removes.
+	// Warnings name the protections that the restore removes, and the data that it detaches.
 	Warnings []string `json:",omitempty"`
 	// Nodes and Users list whom the restore of a whole cluster admits. That restore also sets NewTokens.
 	Nodes, Users []string `json:",omitempty"`
@@ -83,6 +84,7 @@ func Merge(now, saved *store.View, newID func() string) ([]api.Op, MergeResult) 
 			m.Changed = append(m.Changed, s.Spec.Name)
 			m.Warnings = append(m.Warnings, api.LostProtectionWarning("service "+s.Spec.Name,
 				api.LostProtections(&now.ServiceByName(s.Spec.Name).Spec, &s.Spec))...)
+			m.Warnings = append(m.Warnings, recordLosses(now, op.Object.(*api.Service))...)
 		}
 		ops = append(ops, registryAuth(now, saved, s.RegistryAuth)...)
 		ops = append(ops, op)
@@ -103,6 +105,16 @@ func Merge(now, saved *store.View, newID func() string) ([]api.Op, MergeResult) 
 	}
 	slices.Sort(m.NotInBackup)
 	return ops, m
+}
+
+// recordLosses stores the data that a service no longer sees after the restore, and returns a warning for each loss.
+func recordLosses(now *store.View, next *api.Service) (warnings []string) {
+	losses := loss.Presumed(now, now.Service(next.ID), next)
+	loss.Record(now, next, losses, "")
+	for _, l := range losses {
+		warnings = append(warnings, l.Message)
+	}
+	return warnings
 }
 
 // sameNetwork returns the existing network that corresponds to a network in the backup, nil if there is none.
@@ -151,6 +163,7 @@ func mergeService(now *store.View, s *api.Service, networks map[string]string, f
 		next.RolledBackDigests = s.RolledBackDigests
 		return api.Create(next), created
 	}
+	api.InheritAnonymous(&spec, &old.Spec)
 	sameSpec := reflect.DeepEqual(old.Spec, spec)
 	if sameSpec && (len(digests) == 0 || maps.Equal(digests, old.ImageDigests)) {
 		return api.Op{}, unchanged

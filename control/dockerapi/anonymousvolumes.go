@@ -9,6 +9,7 @@ import (
 	"shoal/control/api"
 	"shoal/control/api/labels"
 	"shoal/control/orchestrate"
+	"shoal/control/orchestrate/loss"
 	"shoal/control/store"
 	"shoal/control/template"
 )
@@ -20,7 +21,7 @@ const imageVolumesMax = 100
 // a new service. A change that replaces no task names nothing, because that would replace the tasks.
 func (a *API) keepAnonymous(ctx context.Context, v *store.View, s, old *api.Service, sent registryAuth, renew bool,
 ) (warnings []string, err error) {
-	if !labels.InProject(s.Spec.Labels) || !guardsData(v) || s.IsJob() || s.VolumePolicy() == labels.VolumeMove ||
+	if !labels.InProject(s.Spec.Labels) || !loss.Enforced(v) || s.IsJob() || s.VolumePolicy() == labels.VolumeMove ||
 		old != nil && !replacesTasks(old, s) {
 		return nil, nil
 	}
@@ -76,8 +77,8 @@ func hiddenImageFiles(v *store.View, old, s *api.Service) (warnings []string) {
 		}
 		if len(v.NodesWithVolume(template.VolumeName(&s.Spec, m.Source, 1))) > 0 {
 			warnings = append(warnings, fmt.Sprintf("service %s keeps its anonymous volume at %s, which hides the "+
-				"files of the new image: to start with a new volume, deploy with --renew-anon-volumes", s.Spec.Name,
-				m.Target))
+				"files of the new image: to renew the service's anonymous volumes, run `netctl service update "+
+				"--label-add %s=true %[1]s`", s.Spec.Name, m.Target, labels.RenewAnonymous))
 		}
 	}
 	return warnings

@@ -51,8 +51,14 @@ func (c *consent) context(r *http.Request) context.Context {
 	return context.WithValue(r.Context(), consentKey{}, c)
 }
 
-func (c *consent) accepts(r loss.Risk) bool {
-	return r.ConfirmedBy(c.confirmed) || c.renew && r.Anonymous
+// apply lowers the actions of a risk that the request accepts. A renewal does not name its volumes, so it warns.
+func (c *consent) apply(r *loss.Risk) {
+	switch {
+	case r.ConfirmedBy(c.confirmed):
+		r.Limit(loss.Ignore)
+	case c.renew && r.Anonymous:
+		r.Limit(loss.Warn)
+	}
 }
 
 // guardProposer judges every change of a service by its result. It runs after the authorization.
@@ -74,21 +80,19 @@ func (p guardProposer) Propose(ctx context.Context, ops []api.Op) error {
 		if !isService || op.Action == api.ActionDelete {
 			continue
 		}
-		risks := slices.DeleteFunc(loss.OfService(v, v.Service(s.ID), s), c.accepts)
+		risks := loss.OfService(v, v.Service(s.ID), s)
+		for i := range risks {
+			c.apply(&risks[i])
+		}
 		j := p.api.judge(ctx, v, risks)
 		if len(j.rejected) > 0 {
 			return api.Errorf(api.Conflict, "%s", strings.Join(rejections(j.rejected), "\n"))
 		}
 		c.warnings = append(c.warnings, j.warnings...)
-		if guardsData(v) {
-			loss.Record(v, s, j.reported, c.confirmed)
-		}
+		loss.Record(v, s, j.reported, c.confirmed)
 	}
 	return p.next.Propose(ctx, ops)
 }
-
-// guardsData reports whether all nodes can inspect their data. Until then, a loss only causes a warning.
-func guardsData(v *store.View) bool { return v.Cluster().AgreedVersion().Nodes >= labels.LossVersion }
 
 func rejections(losses []api.Loss) (messages []string) {
 	for _, l := range losses {
@@ -116,7 +120,7 @@ func (a *API) judge(ctx context.Context, v *store.View, risks []loss.Risk) (j ju
 			!caller.Sees(v, api.KeyOf(other)) {
 			continue
 		}
-		if !guardsData(v) {
+		if !loss.Enforced(v) {
 			r.Limit(loss.Warn)
 		}
 		l, action := r.Judge(reports[i])
@@ -181,10 +185,12 @@ func (a *API) judgeDeployment(ctx context.Context, before, after *store.View, co
 			deployed = append(deployed, s)
 		}
 	}
-	j := a.judge(ctx, after, slices.DeleteFunc(loss.OfDeployment(before, after, deployed), func(r loss.Risk) bool {
-		return consents[r.Service].accepts(r)
-	}))
-	result.Guarded, result.Losses = len(deployed) > 0, j.rejected
-	result.Errors, result.Warnings = append(result.Errors, rejections(j.rejected)...),
-		append(result.Warnings, j.warnings...)
+	risks := loss.OfDeployment(before, after, deployed)
+	for i, r := range risks {
+		consents[r.Service].apply(&risks[i])
+	}
+	j := a.judge(ctx, after, risks)
+	result.Losses, result.Sharers = j.rejected, loss.Sharers(deployed)
+	result.Errors = append(result.Errors, rejections(j.rejected)...)
+	result.Warnings = append(result.Warnings, j.warnings...)
 }

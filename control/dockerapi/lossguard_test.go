@@ -17,6 +17,7 @@ import (
 	"shoal/control/api"
 	"shoal/control/api/labels"
 	"shoal/control/api/problem"
+	"shoal/control/backup"
 	"shoal/control/orchestrate/loss"
 	"shoal/control/overview"
 )
@@ -88,10 +89,14 @@ func (c *cluster) runDatabase(words string) {
 	c.addTask(c.create(projectSpec("db", words)), c.self().ID, 1)
 }
 
+func (c *cluster) databaseUpdate() string {
+	return strings.TrimPrefix(c.serviceUpdate("shop_db"), "POST ")
+}
+
 // changeDatabase updates shop_db, and classifies what the user sees.
 func (c *cluster) changeDatabase(words, query string) loss.Action {
 	c.Helper()
-	code, body := c.do("POST", c.serviceUpdate("shop_db")+query, projectSpec("db", words))
+	code, body := c.do("POST", c.databaseUpdate()+query, projectSpec("db", words))
 	switch {
 	case code == 409 && strings.Contains(body, "--confirm-loss"):
 		return loss.Reject
@@ -131,7 +136,7 @@ func TestUpdatesAreJudgedByTheirResult(t *testing.T) {
 		{"full:/data", "full:/data/ other:/data/cache", loss.Ignore},
 		{"full:/data", "full:/data:ro", loss.Ignore},
 		{"/srv/db:/data/db", "/srv:/data", loss.Ignore},
-		{"empty:/data", "other:/data", loss.Ignore},
+		{"empty:/data", "other:/data", loss.Warn},
 	} {
 		c := withFiles(t, "full/db/rows", "/srv/db/rows")
 		c.runDatabase(test.before)
@@ -171,6 +176,18 @@ func TestReportedLossLastsUntilItIsResolved(t *testing.T) {
 		if c.showsLoss("shop_db") {
 			t.Errorf("%s: the status still shows the loss", name)
 		}
+	}
+}
+
+func TestRestoredSnapshotReportsDetachedData(t *testing.T) {
+	c := withFiles(t, "full/rows")
+	c.runDatabase("")
+	saved := c.store.View()
+	c.changeDatabase("full:/data", "")
+	ops, result := backup.Merge(c.store.View(), saved, api.NewID)
+	c.commit(ops...)
+	if len(result.Warnings) != 1 || !c.showsLoss("shop_db") {
+		t.Errorf("the status lacks the loss, or the warnings are wrong: %q", result.Warnings)
 	}
 }
 
@@ -229,13 +246,15 @@ func TestProjectsKeepAnonymousVolumes(t *testing.T) {
 	if c.store.View().ServiceByName("shop_db").PreviousSpec != nil {
 		t.Error("an unchanged deployment has updated the service")
 	}
-	c.expect(200, "--renew-anon-volumes", "POST", c.serviceUpdate("shop_db"), projectSpec("db", ":/node_modules"))
+	c.expect(200, labels.RenewAnonymous, "POST", c.databaseUpdate(), projectSpec("db", ":/node_modules"))
 	c.changeDatabase("plain "+file, "")
 	expect("1")
 	if c.changeDatabase(file+" named:/pg", "") != loss.Reject {
 		t.Error("a named volume has replaced the image's volume")
 	}
-	c.changeDatabase(file+" shoal.renew-anon-volumes=true", "")
+	if c.changeDatabase(file+" shoal.renew-anon-volumes=true", "") != loss.Warn {
+		t.Error("a renewal does not name the old volumes")
+	}
 	expect("2")
 	c.reportVolumes(modules+"1.1", modules+"2.1", pg+"1.1", pg+"2.1")
 	c.expect(200, "", "DELETE", "/services/shop_db", nil)
@@ -292,7 +311,7 @@ func BenchmarkGuardedUpdate(b *testing.B) {
 	for b.Loop() {
 		for i, p := range proposers {
 			c.api.cfg.Proposer = p
-			url, next := c.serviceUpdate("shop_db"), projectSpec("db", fmt.Sprint("full:/data image=app:", i))
+			url, next := c.databaseUpdate(), projectSpec("db", fmt.Sprint("full:/data image=app:", i))
 			start := time.Now()
 			c.expect(200, "", "POST", url, next)
 			elapsed[i] = append(elapsed[i], time.Since(start))

@@ -330,13 +330,11 @@ func (r *updateRound) rollBack(message string) error {
 	if err != nil {
 		return err
 	}
-	if r.view.Cluster().AgreedVersion().Nodes >= labels.LossVersion {
-		losses, err := loss.OfAutomaticRollback(r.view, r.s, &c)
-		if err != nil {
-			return err
-		}
-		loss.Record(r.view, &c, losses, "")
+	losses, err := loss.OfAutomaticRollback(r.view, r.s, &c)
+	if err != nil {
+		return err
 	}
+	loss.Record(r.view, &c, losses, "")
 	r.plan = Plan{Ops: []api.Op{api.Update(&c)}}
 	return nil
 }

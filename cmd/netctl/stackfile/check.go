@@ -54,7 +54,7 @@ func (s *Stack) Check(ctx context.Context, c dockerclient.APIClient, daemon clie
 	if len(result.Errors) > 0 {
 		return &rejection{"the managers rejected the stack", result.Errors}
 	}
-	s.guarded = result.Guarded
+	s.sharers = result.Sharers
 	for name, a := range s.archives {
 		a.id = cmp.Or(result.Archives[name], a.id)
 	}

@@ -85,7 +85,7 @@ func (d deployment) putServices(ctx context.Context) error {
 			fmt.Fprintln(d.Progress, "Creating service", name)
 		}
 		change, err := d.changeOf(ctx, id, specs[key], networks)
-		change.requestLabels = d.requestLabels(&change.spec, specs)
+		change.requestLabels = d.requestLabels(&change.spec)
 		send := func() error {
 			err := d.target.putService(ctx, change)
 			// If the look-up of PlanBuilds has found different images on the nodes, the manager rejects the name once.

@@ -3,12 +3,10 @@ package stackfile
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
 	oldtypes "github.com/docker/cli/cli/compose/types"
-	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
@@ -26,21 +24,10 @@ type LossError struct {
 func (e *LossError) Unwrap() error { return e.error }
 
 // requestLabels returns the labels that tell the managers which losses the deployment of a service accepts.
-func (s *Stack) requestLabels(spec *swarm.ServiceSpec, all map[string]swarm.ServiceSpec) map[string]string {
-	set, confirmed := map[string]string{}, slices.Clone(s.ConfirmedLosses)
+func (s *Stack) requestLabels(spec *swarm.ServiceSpec) map[string]string {
+	set, confirmed := map[string]string{}, slices.Concat(s.ConfirmedLosses, s.sharers)
 	if own := spec.Labels[labels.ConfirmLoss]; own != "" {
 		confirmed = append(confirmed, own)
-	}
-	// A single request does not show that the files list both services of a shared volume.
-	isShared := func(m mount.Mount) bool {
-		return m.Source != "" && slices.ContainsFunc(api.Mounts(spec), func(own mount.Mount) bool {
-			return own.Source == m.Source
-		})
-	}
-	for other := range maps.Values(all) {
-		if s.guarded && other.Name != spec.Name && slices.ContainsFunc(api.Mounts(&other), isShared) {
-			confirmed = append(confirmed, api.WriterName(other.Name))
-		}
 	}
 	if len(confirmed) > 0 {
 		set[labels.ConfirmLoss] = strings.Join(confirmed, ",")

@@ -59,8 +59,8 @@ type Stack struct {
 	builds []*build
 	// daemon is the client that Check has used. The deployment sends network updates through it.
 	daemon *client.Client
-	// guarded is api.StackCheck.Guarded.
-	guarded bool
+	// sharers is api.StackCheck.Sharers.
+	sharers []string
 	// hidden replaces the values of secrets, for Redact.
 	hidden *strings.Replacer
 }

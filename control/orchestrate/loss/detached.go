@@ -53,6 +53,9 @@ func replaced(v View, was, is storage, target string, slot int) Risk {
 				"%s %s`", r.Name, is.volume(1), host)
 		}
 	}
+	if was.Target == target && !was.ReadOnly && !slices.Contains(archiveTargets(&was.service.Spec), target) {
+		r.IfUnused = Warn // an application such as Redis may write its first file when it stops
+	}
 	if was.Type == mount.TypeCluster { // no node can inspect it
 		r.Probes = []Probe{{}}
 	}

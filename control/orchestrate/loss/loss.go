@@ -18,6 +18,7 @@ import (
 
 // View is the state before a change. store.View documents the methods.
 type View interface {
+	Cluster() *api.Cluster
 	Node(id string) *api.Node
 	Nodes() []*api.Node
 	Services() []*api.Service
@@ -31,6 +32,9 @@ type ClaimView interface {
 	View
 	BindingsByService(name string) []*api.VolumeBinding
 }
+
+// Enforced reports whether all nodes can inspect their data. Until then, a loss only causes a warning.
+func Enforced(v View) bool { return v.Cluster().AgreedVersion().Nodes >= labels.LossVersion }
 
 // Action is the response to a loss that the user has not confirmed.
 type Action int
@@ -55,8 +59,8 @@ type Risk struct {
 	ArchiveID string
 	// Anonymous is set if the storage is an anonymous volume that only gets a new generation.
 	Anonymous bool
-	// IfWritten applies if a node reports written files, and IfUnknown if a node does not respond.
-	IfWritten, IfUnknown Action
+	// IfWritten applies if a node reports written files, IfUnknown if a node does not respond, and otherwise IfUnused.
+	IfWritten, IfUnknown, IfUnused Action
 }
 
 // Probe is a query for one node.
@@ -67,7 +71,7 @@ type Probe struct {
 
 // Judge returns the loss and the action for the responses to the probes. Probes that failed have no response.
 func (r Risk) Judge(responses []api.DataReport) (api.Loss, Action) {
-	l, action := r.Loss, Ignore
+	l, action := r.Loss, r.IfUnused
 	for _, report := range responses {
 		if len(report.Conflicts) > 0 {
 			l.Message += ": " + strings.Join(report.Conflicts, ", ")
@@ -88,7 +92,7 @@ func (r Risk) Judge(responses []api.DataReport) (api.Loss, Action) {
 
 // Limit lowers the actions of the risk to the given action.
 func (r *Risk) Limit(most Action) {
-	r.IfWritten, r.IfUnknown = min(r.IfWritten, most), min(r.IfUnknown, most)
+	r.IfWritten, r.IfUnknown, r.IfUnused = min(r.IfWritten, most), min(r.IfUnknown, most), min(r.IfUnused, most)
 }
 
 // OfService returns the risks of storing a service. old is nil for a new service.

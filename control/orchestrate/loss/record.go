@@ -3,7 +3,6 @@ package loss
 import (
 	"errors"
 	"slices"
-	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -16,6 +15,9 @@ const recordedMax = 16
 // Record stores new losses in a service, and removes the losses that are confirmed or have ended. It also stores which
 // uploads may replace an application's files. confirmed is a value of labels.ConfirmLoss.
 func Record(v View, s *api.Service, losses []api.Loss, confirmed string) {
+	if !Enforced(v) {
+		return
+	}
 	var recorded []api.Loss
 	for _, l := range append(Lasting(v, s), losses...) {
 		if !l.ConfirmedBy(confirmed) && l.Kind != api.LossOverwritten && !slices.Contains(recorded, l) {
@@ -50,24 +52,31 @@ func Lasting(v View, s *api.Service) []api.Loss {
 	})
 }
 
+// Presumed returns the data that a change detaches, for callers that cannot query the nodes. It omits storage that
+// usually contains nothing of the application, such as uploaded files.
+func Presumed(v View, old, next *api.Service) (losses []api.Loss) {
+	for _, r := range detached(v, old, next) {
+		if r.IfUnknown == Reject && r.IfUnused > Ignore {
+			losses = append(losses, r.Loss)
+		}
+	}
+	return losses
+}
+
 // OfAutomaticRollback returns the data that a project's service leaves behind if the leader rolls it back to next. It
 // returns an error if a task is still running with that data, so that an operator can decide.
 func OfAutomaticRollback(v View, s, next *api.Service) (losses []api.Loss, err error) {
-	if !inProject(s) {
+	if !inProject(s) || !Enforced(v) {
 		return nil, nil
 	}
-	for _, r := range detached(v, s, next) {
-		// The leader cannot ask whether a volume contains more than uploaded files.
-		if r.IfUnknown < Reject || strings.HasPrefix(r.Name, s.Ref().Stack+api.FilesVolumeInfix) {
-			continue
-		}
+	for _, l := range Presumed(v, s, next) {
 		for _, t := range v.TasksByService(s.ID) {
 			switch {
 			case t.SpecVersion != s.SpecVersion || t.StartedAt.IsZero():
 			case t.Status.State == swarm.TaskStateRunning:
-				return nil, errors.New("a task is using " + describe(r.Name) + ", which the previous version lacks")
-			case !slices.Contains(losses, r.Loss):
-				losses = append(losses, r.Loss)
+				return nil, errors.New("a task is using " + describe(l.Name) + ", which the previous version lacks")
+			case !slices.Contains(losses, l):
+				losses = append(losses, l)
 			}
 		}
 	}

@@ -36,6 +36,22 @@ func secondWriters(v View, old, next *api.Service, beside func(other *api.Servic
 	return risks
 }
 
+// Sharers returns the api.WriterName of each service that writes to the same storage as another of the services.
+func Sharers(services []*api.Service) (names []string) {
+	first := map[string]string{}
+	for _, s := range services {
+		for location := range writtenBy(s) {
+			if other, shared := first[location]; shared {
+				names = append(names, other, api.WriterName(s.Spec.Name))
+			} else {
+				first[location] = api.WriterName(s.Spec.Name)
+			}
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
 func keepsRunning(s *api.Service) bool { return !s.IsJob() && (s.PerNode() || s.MostReplicas() > 0) }
 
 // writtenBy returns the targets of a service's writable mounts, by location.
