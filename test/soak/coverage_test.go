@@ -33,6 +33,7 @@ var exemptions = []struct{ names, reason string }{
 	{"shoal.devices", "it requires a device"},
 	{"forward", "it is a client that runs until it is stopped"},
 	{"volume release", "it gives up data on purpose"},
+	{"shoal.confirm-loss,shoal.renew-anon-volumes", "it gives up data on purpose"},
 	{"shoal.drain", "it stops tasks without a replacement, which loses requests on purpose"},
 	{"network extend-ingress", "it cannot be undone, so a long run would use up the address pool"},
 	{"shoal.http,shoal.publish.addr", "the clients expect every node to serve the site and the port"},
