@@ -6,8 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/moby/moby/api/types/swarm"
-
 	"shoal/control/api"
 	"shoal/control/join"
 	"shoal/control/raftnode"
@@ -116,17 +114,24 @@ func (m *Manager) Joined(ctx context.Context) error {
 // LeaveRaft removes this manager from Raft's members for good. It retries until it succeeds or ctx ends. The last
 // manager needs no removal, unless another node is about to become a manager: then it first hands the state over to
 // that node.
-func (m *Manager) LeaveRaft(ctx context.Context) error {
-	m.StopEnrolment()
+//
+// wasAlone reports whether this manager was the only voter when the operator's request arrived. Only such a request may
+// end the cluster. Any other request returns ErrLastManager instead, and the manager keeps working.
+func (m *Manager) LeaveRaft(ctx context.Context, wasAlone bool) error {
+	resume := m.StopEnrolment()
 	var untried map[string]bool
 	for {
 		if len(untried) == 0 {
 			untried = managersOf(m.store.View().Nodes())
 			delete(untried, m.cfg.NodeID)
 		}
-		err := m.leaveOnce(ctx, untried)
+		err := m.leaveOnce(ctx, untried, wasAlone)
 		if err == nil {
 			return nil
+		}
+		if api.KindOf(err) == api.Conflict { // only the kind of the leader's error reaches this node
+			resume()
+			return ErrLastManager
 		}
 		if wait.Sleep(ctx, enrolPause) != nil {
 			return err
@@ -136,12 +141,19 @@ func (m *Manager) LeaveRaft(ctx context.Context) error {
 
 // leaveOnce makes one attempt to leave. A leader prefers a successor in untried, and deletes it from that set, because
 // a successor that is also leaving may return the leadership.
-func (m *Manager) leaveOnce(ctx context.Context, untried map[string]bool) error {
-	if voters := raftnode.Voters(m.raft.Members()); len(voters) == 0 ||
-		len(voters) == 1 && voters[0].ID == m.cfg.NodeID {
+func (m *Manager) leaveOnce(ctx context.Context, untried map[string]bool, wasAlone bool) error {
+	voters := raftnode.Voters(m.raft.Members())
+	isAlone := len(voters) == 1 && voters[0].ID == m.cfg.NodeID
+	if isAlone && !wasAlone {
+		return ErrLastManager
+	}
+	if isAlone || len(voters) == 0 {
 		return m.awaitSuccessor()
 	}
 	if m.raft.IsLeader() {
+		if _, err := m.checkManagerRemains(ctx, m.cfg.NodeID); err != nil {
+			return err
+		}
 		next := successor(untried, m.raft.Members())
 		delete(untried, next)
 		if err := m.raft.TransferLeadership(ctx, next); err != nil {
@@ -161,7 +173,7 @@ func (m *Manager) leaveOnce(ctx context.Context, untried map[string]bool) error 
 // promoted, or was removed while it restarted. It can get the state only from this manager.
 func (m *Manager) awaitSuccessor() error {
 	for _, n := range m.store.View().Nodes() {
-		if n.ID != m.cfg.NodeID && n.Spec.Role == swarm.NodeRoleManager && n.Status.Message != api.MessageLeft {
+		if n.ID != m.cfg.NodeID && staysManager(n) {
 			return api.Errorf(api.Unavailable,
 				"node %s is being promoted to manager and has not received the swarm's state yet", m.hostname(n.ID))
 		}

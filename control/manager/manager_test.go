@@ -420,11 +420,11 @@ func TestTheLastVoterHandsOver(t *testing.T) {
 		t.Fatal(err)
 	}
 	g.all[heir].stop()
-	if err := g.all[leader].LeaveRaft(g.ctx(300 * time.Millisecond)); api.KindOf(err) != api.Unavailable {
+	if err := g.all[leader].LeaveRaft(g.ctx(300*time.Millisecond), true); api.KindOf(err) != api.Unavailable {
 		t.Errorf("the last voter left with all that it knew: %v", err)
 	}
 	back := g.start(heir)
-	if err := g.all[leader].LeaveRaft(g.ctx(10 * time.Second)); err != nil {
+	if err := g.all[leader].LeaveRaft(g.ctx(10*time.Second), true); err != nil {
 		t.Fatal(err)
 	}
 	g.all[leader].stop()
@@ -441,7 +441,7 @@ func TestNobodyCountsOnAManagerThatLeaves(t *testing.T) {
 	leader := g.leader(ids...)
 	leaves := others(ids, leader)[0]
 	before := g.all[leader].View()
-	if err := g.all[leaves].LeaveRaft(g.ctx(10 * time.Second)); err != nil {
+	if err := g.all[leaves].LeaveRaft(g.ctx(10*time.Second), false); err != nil {
 		t.Fatal(err)
 	}
 	st := g.all[leader].View().Node(leaves).Status
@@ -462,7 +462,7 @@ func TestLeaveRaft(t *testing.T) {
 	g := newGroup(t, ids...)
 	leader := g.leader(ids...)
 	follower := others(ids, leader)[0]
-	if err := g.all[follower].LeaveRaft(g.ctx(5 * time.Second)); err != nil {
+	if err := g.all[follower].LeaveRaft(g.ctx(5*time.Second), false); err != nil {
 		t.Fatal(err)
 	}
 	g.until("the follower is gone", func() bool { return len(g.all[leader].Members()) == 2 })

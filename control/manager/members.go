@@ -11,6 +11,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/raftnode"
+	"shoal/control/store"
 )
 
 // memberRetry is how long the leader waits before it retries a failed change of Raft's members.
@@ -271,7 +272,10 @@ func (m *Manager) letLeave(ctx context.Context, nodeID string, in leaving) error
 // it any more. It also writes the cluster object, as a demotion does. So of a demotion that counts on this node and of
 // this change, the later one fails; the leaving node then asks again.
 func (m *Manager) markLeft(ctx context.Context, id string) error {
-	view := m.store.View()
+	view, err := m.checkManagerRemains(ctx, id)
+	if err != nil {
+		return err
+	}
 	n, cluster := view.Node(id), view.Cluster()
 	if n == nil || cluster == nil || n.Status.Message == api.MessageLeft {
 		return nil
@@ -302,4 +306,28 @@ func (m *Manager) forceRemove(ctx context.Context, id string) error {
 		m.cfg.Logger.Warn("removed an unreachable manager from Raft so that another manager can leave", "node",
 			m.hostname(voters[i].ID), "leaves", m.hostname(id))
 	}
+}
+
+// ErrLastManager rejects a leave because the other managers were dismissed while it was in progress.
+var ErrLastManager = api.Errorf(api.Conflict, "this node has become the last manager, because the other managers "+
+	"were demoted or have left: promote another node first. To erase the swarm's state, run the command again")
+
+// checkManagerRemains returns ErrLastManager unless another voter than id is neither demoted nor leaving. It runs on
+// the leader, and returns the state that it has checked.
+func (m *Manager) checkManagerRemains(ctx context.Context, id string) (*store.View, error) {
+	if err := m.raft.Barrier(ctx); err != nil { // a new leader may not have applied the last demotion
+		return nil, err
+	}
+	view := m.store.View()
+	for _, voter := range raftnode.Voters(m.raft.Members()) {
+		if voter.ID != id && staysManager(view.Node(voter.ID)) {
+			return view, nil
+		}
+	}
+	return nil, ErrLastManager
+}
+
+// staysManager reports whether a node, which may be nil, has the manager role and is not leaving.
+func staysManager(n *api.Node) bool {
+	return n != nil && n.Spec.Role == swarm.NodeRoleManager && n.Status.Message != api.MessageLeft
 }

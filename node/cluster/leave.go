@@ -24,10 +24,11 @@ const (
 
 // Leave implements dockerapi.Lifecycle. It informs the other nodes if possible, removes the node's tasks and network,
 // and deletes the cluster's files. A node that takes no part in its cluster has both from an earlier run. Its own
-// containers and networks go on.
+// containers and networks go on. Leave changes nothing if it returns manager.ErrLastManager.
 func (n *Node) Leave(ctx context.Context, force bool) error {
 	n.resuming.Lock()
-	m, err := n.beginLeave(force)
+	managers := n.voters()
+	m, err := n.beginLeave(force, managers)
 	n.resuming.Unlock()
 	if err != nil {
 		return err
@@ -35,10 +36,12 @@ func (n *Node) Leave(ctx context.Context, force bool) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()
 	if m != nil {
-		m.changing.Lock() // waits for the end of a role change
-		m.leaving = true
-		m.changing.Unlock()
-		m.goodbye(ctx)
+		m.setLeaving(true)
+		wasAlone := len(managers) == 1 && managers[0].ID == m.joinState().NodeID
+		if err := m.goodbye(ctx, wasAlone); err != nil {
+			n.cancelLeave(m)
+			return err
+		}
 		n.Stop()
 	}
 	err = errors.Join(n.daemon.RemoveClusterResources(ctx), n.forget())
@@ -56,13 +59,27 @@ func (n *Node) Leave(ctx context.Context, force bool) error {
 	return err
 }
 
+// setLeaving waits for the end of a role change.
+func (m *member) setLeaving(leaving bool) {
+	m.changing.Lock()
+	defer m.changing.Unlock()
+	m.leaving = leaving
+}
+
+// cancelLeave returns the member to normal operation after goodbye has failed.
+func (n *Node) cancelLeave(m *member) {
+	m.setLeaving(false)
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.member == m { // the daemon may be stopping
+		m.runSession(m.ctx)
+	}
+	n.busy = false
+}
+
 // beginLeave marks the node as busy, so that it cannot join another cluster whose files Leave would then delete. The
 // returned member is nil for a node that takes no part in its cluster.
-func (n *Node) beginLeave(force bool) (*member, error) {
-	var managers []raftnode.Member
-	if !force {
-		managers = n.voters()
-	}
+func (n *Node) beginLeave(force bool, managers []raftnode.Member) (*member, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	m := n.member
@@ -100,11 +117,14 @@ func leaveWarning(members []raftnode.Member) error {
 }
 
 // goodbye tells the other nodes that this one leaves. Those that do not get the message detect it by themselves.
-func (m *member) goodbye(ctx context.Context) {
+// Its only error is manager.ErrLastManager. wasAlone is as in LeaveRaft.
+func (m *member) goodbye(ctx context.Context, wasAlone bool) error {
 	log := m.node.cfg.Logger
 	m.endSession() // a later report would mark the node as up again
 	if mgr := m.manager(); mgr != nil {
-		if err := leaveRaft(ctx, mgr); err != nil {
+		if err := leaveRaft(ctx, mgr, wasAlone); errors.Is(err, manager.ErrLastManager) {
+			return err
+		} else if err != nil {
 			log.Warn("failed to remove this manager from the Raft group, leaving anyway", "error", err)
 		}
 	}
@@ -115,12 +135,13 @@ func (m *member) goodbye(ctx context.Context) {
 			log.Warn("failed to notify all nodes that this node is leaving", "error", err)
 		}
 	}
+	return nil
 }
 
-func leaveRaft(ctx context.Context, mgr *manager.Manager) error {
+func leaveRaft(ctx context.Context, mgr *manager.Manager, wasAlone bool) error {
 	ctx, cancel := context.WithTimeout(ctx, voteTimeout)
 	defer cancel()
-	return mgr.LeaveRaft(ctx)
+	return mgr.LeaveRaft(ctx, wasAlone)
 }
 
 // haltedTimeout bounds how long a halted node looks for the leader.
