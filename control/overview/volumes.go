@@ -21,6 +21,7 @@ func (c *serviceCheck) volumes() {
 	}
 	c.ReadsNodes = true
 	c.unprotected()
+	c.onRemovedNode()
 	waits := func(t *api.Task) bool { return localvolumes.WaitNote(c.view, c.s, t) != "" }
 	if i := slices.IndexFunc(c.tasks, waits); i >= 0 {
 		t := c.tasks[i]
@@ -52,6 +53,33 @@ func (c *serviceCheck) volumes() {
 		other := notes[t.ID]
 		p := Problem{Code: problem.VolumeUnusedCopy, Since: t.StartedAt, Reason: other.Note}
 		c.add("/copy", p, c.copyArgs(t, other))
+	}
+}
+
+// onRemovedNode reports the slots whose data has left the cluster with a node. The removal ends all problems of the
+// node, so this problem cannot wait until the scheduler has rejected a replacement task for nodeTimeout.
+func (c *serviceCheck) onRemovedNode() {
+	isReported := func(p Problem) bool { return p.Code == problem.VolumeUnavailable || p.Code == problem.VolumeMoving }
+	if slices.ContainsFunc(c.Problems, isReported) {
+		return
+	}
+	lost := map[api.VolumeClaim]bool{}
+	for _, b := range c.view.BindingsByService(c.name) {
+		if c.view.Node(b.NodeID) == nil {
+			for _, claim := range b.Claims {
+				lost[claim] = true
+			}
+		}
+	}
+	var q queue
+	for _, slot := range c.slots {
+		t := slot.Newest()
+		if lost[api.VolumeClaim{Service: c.name, Slot: t.Slot}] && c.view.Node(t.NodeID) == nil {
+			q = queue{count: q.count + 1, first: t, since: t.Status.Timestamp}
+		}
+	}
+	if q.count > 0 {
+		c.awaitsVolume(q)
 	}
 }
 
