@@ -270,30 +270,6 @@ func userNames(b *api.VolumeBinding, tasks []*api.Task) (names []string) {
 	return slices.Compact(names)
 }
 
-// CheckNodeRemoval returns an error if tasks are bound to a volume on the node.
-func CheckNodeRemoval(v View, n *api.Node) error {
-	for _, b := range v.BindingsByNode(n.ID) {
-		if api.IsHostPath(b.Volume) && len(b.Claims) > 0 {
-			return api.Errorf(api.Conflict, "%w, or use --force, after which the tasks of %s wait",
-				errCannotMove(v, b.Volume, n.ID), b.Claims[0].Service)
-		}
-		if !b.Released && len(b.Claims) > 0 {
-			advice := cmp.Or(failoverAdvice(v, b.Volume, n.ID), "move the volume with `netctl volume move`")
-			return api.Errorf(api.Conflict, "node %s stores volume %s of service %s: %s, or use --force, after which "+
-				"its tasks wait", n.Description.Hostname, b.Volume, b.Claims[0].Service, advice)
-		}
-	}
-	for _, s := range v.StandbysByNode(n.ID) {
-		volume := s.Volumes[0]
-		if s.To == n.ID && isClaimed(v, volume, s.From) && isLost(v, s, s.From) &&
-			NewestStandby(v, volume, s.From) == s {
-			return api.Errorf(api.Conflict, "node %s stores the standby copy of volume %s, whose original is not "+
-				"available: start the node, or use --force to give up that copy", n.Description.Hostname, volume)
-		}
-	}
-	return nil
-}
-
 // Inherit returns the operations that transfer the bindings of a replaced node to the node that now has its volumes.
 func Inherit(v View, replacedID string, n *api.Node) (ops []api.Op) {
 	for _, b := range v.BindingsByNode(replacedID) {
