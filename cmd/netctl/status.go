@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"net/http"
@@ -13,9 +14,11 @@ import (
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/go-units"
+	"github.com/moby/moby/api/types/swarm"
 	"github.com/spf13/cobra"
 
 	"shoal/cmd/netctl/client"
+	"shoal/control/api"
 	"shoal/control/api/problem"
 	"shoal/control/overview"
 	"shoal/node/diag"
@@ -29,6 +32,33 @@ type clusterStatus struct {
 	overview.Overview
 	Addresses []overview.Address `json:",omitempty"`
 	Tunnels   diag.TunnelPaths   `json:",omitzero"`
+	// Pending names the nodes and services whose health is not known yet.
+	Pending []string `json:",omitempty"`
+}
+
+// pendingIn returns the nodes that have not reported yet, and the services with a task that has not started yet. The
+// managers report such a task only after a timeout, so the absence of a problem proves nothing.
+func pendingIn(o overview.Overview) (names []string) {
+	inactive, starting := map[string]bool{}, map[string]bool{}
+	for _, n := range o.Nodes {
+		inactive[n.ID] = n.State != swarm.NodeStateReady || n.Availability != swarm.NodeAvailabilityActive
+		if n.State == swarm.NodeStateUnknown {
+			names = append(names, "node "+cmp.Or(n.Hostname, n.ID))
+		}
+	}
+	for _, t := range o.Tasks {
+		wanted := api.Rank(t.DesiredState) <= api.Rank(swarm.TaskStateRunning)
+		if wanted && api.Rank(t.State) < api.Rank(t.DesiredState) && !inactive[t.NodeID] {
+			starting[t.ServiceID] = true
+		}
+	}
+	for _, s := range o.Services {
+		if starting[s.ID] {
+			names = append(names, "service "+s.Name)
+		}
+	}
+	slices.Sort(names)
+	return names
 }
 
 // statusCommand prints the problems of the cluster.
@@ -43,7 +73,8 @@ manager.
 Each problem is reported as an error or as a notice. An error requires action,
 and makes the command exit with code 1. A notice describes a problem that is
 temporary, is already resolved, or is a side effect of another problem. A notice
-also reports a network policy that watch mode suspends.
+also reports a network policy that watch mode suspends, and the nodes and
+services that are still starting.
 
 The last lines show the holder and the candidates of each floating address, and
 the paths to and from tunnel nodes.`,
@@ -71,11 +102,15 @@ the paths to and from tunnel nodes.`,
 					status.Tunnels.Notes = []string{"failed to read the tunnel paths: " + err.Error()}
 				}
 			}
+			isError := func(p overview.Problem) bool { return p.Severity == problem.Error }
+			failed := slices.ContainsFunc(all.Problems, isError)
+			if !failed {
+				status.Pending = pendingIn(all)
+			}
 			if err := write(docker.Out(), format, status, printStatus); err != nil {
 				return err
 			}
-			isError := func(p overview.Problem) bool { return p.Severity == problem.Error }
-			if slices.ContainsFunc(all.Problems, isError) {
+			if failed {
 				return cli.StatusError{StatusCode: 1}
 			}
 			return nil
@@ -90,7 +125,7 @@ func printStatus(w io.Writer, o clusterStatus) {
 	down := slices.ContainsFunc(o.Tunnels.Paths, func(p diag.TunnelPath) bool { return !p.Up })
 	if len(o.Problems) == 0 && down {
 		fmt.Fprintln(w, "notice: A tunnel path is down")
-	} else if len(o.Problems) == 0 {
+	} else if len(o.Problems) == 0 && len(o.Pending) == 0 {
 		fmt.Fprintln(w, "no problems found")
 	}
 	for _, p := range o.Problems {
@@ -104,6 +139,10 @@ func printStatus(w io.Writer, o clusterStatus) {
 				fmt.Fprintln(w, " ", oneLine(text))
 			}
 		}
+	}
+	if len(o.Pending) > 0 {
+		fmt.Fprintln(w, "notice: The result is not known yet")
+		fmt.Fprintln(w, "  still starting:", oneLine(strings.Join(o.Pending, ", ")))
 	}
 	for _, a := range o.Addresses {
 		printHolder(w, a)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"net/http"
 	"strings"
 	"testing"
@@ -27,6 +28,23 @@ func TestStatus(t *testing.T) {
 		out, err := d.netctl(t, strings.Fields(row.args)...)
 		if out != row.prints || (err != nil) != row.fails || err != nil && (exitCode(err) != 1 || err.Error() != "") {
 			t.Errorf("%s of %s prints %q and returns %v", row.args, row.answer, out, err)
+		}
+	}
+}
+
+func TestStatusIsNotCleanBeforeEverythingHasStarted(t *testing.T) {
+	for _, node := range []string{"unknown", "ready"} {
+		for _, desired := range []string{"running", "shutdown"} {
+			for state := range strings.FieldsSeq("new pending assigned preparing ready starting running") {
+				d := &daemon{answer: fmt.Sprintf(`{"Nodes":[{"ID":"n","State":%q}],"Services":[{"ID":"s"}],`+
+					`"Tasks":[{"ServiceID":"s","State":%q,"DesiredState":%q}]}`, node, state, desired)}
+				known := node == "ready" && (state == desired || desired == "shutdown")
+				out, err := d.netctl(t, "status")
+				if err != nil || strings.Contains(out, "no problems") != known ||
+					strings.Contains(out, "not known yet") == known {
+					t.Errorf("status of %s prints %q and returns %v", d.answer, out, err)
+				}
+			}
 		}
 	}
 }
