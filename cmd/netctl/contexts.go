@@ -1,13 +1,18 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"maps"
+	"net/netip"
 	"os"
+	"slices"
+	"strings"
 
 	"github.com/docker/cli/cli/command"
 	endpoints "github.com/docker/cli/cli/context/docker"
 	"github.com/docker/cli/cli/context/store"
+	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
 	"shoal/cmd/netctl/provision"
@@ -119,5 +124,71 @@ func saveCluster(docker command.Cli, saved savedCluster, result provision.Instal
 			fmt.Fprintf(docker.Err(), "WARNING: %[1]s overrides the current context: unset %[1]s\n", name)
 		}
 	}
+	return nil
+}
+
+// contextsOn returns the contexts that connect to a node, among the current context and the context that netctl install
+// has saved.
+func contextsOn(ctx context.Context, docker command.Cli, clusterID, nodeID string) (names []string, err error) {
+	saved, err := findCluster(docker, clusterID)
+	if destination := saved.Servers[nodeID]; destination != "" {
+		_, endpoint, err := readContext(docker, saved.Context)
+		if err == nil && (endpoint.Host == managerURL(destination) || endpoint.Host == "ssh://"+destination) {
+			names = append(names, saved.Context)
+		}
+	}
+	current := docker.CurrentContext()
+	if current != command.DefaultContextName && !slices.Contains(names, current) && verifiesHosts(docker) {
+		// The CLI's own client may have fallen back to another manager.
+		if info, err := swarmAt(ctx, docker, selectedHost(docker)); err == nil && info.NodeID == nodeID {
+			names = append(names, current)
+		}
+	}
+	return names, err
+}
+
+func readContext(docker command.Cli, name string) (meta store.Metadata, endpoint endpoints.EndpointMeta, err error) {
+	if meta, err = docker.ContextStore().GetMetadata(name); err == nil {
+		endpoint, err = endpoints.EndpointFromContext(meta)
+	}
+	return meta, endpoint, err
+}
+
+// swarmAt queries a host with the credentials of the current context.
+func swarmAt(ctx context.Context, docker command.Cli, host string) (swarm.Info, error) {
+	c, err := contextClient(docker, host)
+	if err != nil {
+		return swarm.Info{}, err
+	}
+	defer c.Close()
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	found, err := c.Info(ctx, client.InfoOptions{})
+	return found.Info.Swarm, err
+}
+
+// moveContext points a result of contextsOn at another manager, if the connection to that manager works. A context
+// with TLS keeps its certificates, and uses the manager's address addr.
+func moveContext(ctx context.Context, docker command.Cli, name string, to provision.Installed, addr string) error {
+	meta, endpoint, err := readContext(docker, name)
+	if err != nil {
+		return err
+	}
+	var ip netip.Addr
+	if strings.HasPrefix(endpoint.Host, "ssh://") {
+		endpoint.Host = contextHost(ctx, docker, to)
+		err = testContext(ctx, docker, endpoint.Host, to.ClusterID)
+	} else if ip, err = netip.ParseAddr(addr); err == nil {
+		endpoint.Host = withAddress(endpoint.Host, ip)
+		_, err = swarmAt(ctx, docker, endpoint.Host)
+	}
+	if err != nil {
+		return err
+	}
+	meta.Endpoints[endpoints.DockerEndpoint] = endpoint
+	if err := docker.ContextStore().CreateOrUpdate(meta); err != nil {
+		return err
+	}
+	fmt.Fprintf(docker.Out(), "The context %s now connects to %s.\n", name, endpoint.Host)
 	return nil
 }

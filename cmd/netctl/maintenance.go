@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/docker/cli/cli"
@@ -11,6 +12,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal/cmd/netctl/provision"
+	"shoal/control/api"
+	"shoal/control/orchestrate/localvolumes"
+	"shoal/control/store"
 )
 
 const sshUsage = "How to reach a node, as NODE=[USER@]HOST[:PORT] (repeatable)"
@@ -69,7 +73,9 @@ func uninstallCommand(docker command.Cli) *cobra.Command {
 
 The command drains and demotes the node, removes it from the cluster, and removes
 the package, which stops all containers on the server. It changes nothing if the
-node has the only copy of a volume. It never deletes a volume.`,
+node has the only copy of a volume, or the last standby copy of a lost volume.
+It never deletes a volume. If the context connects to the server, the command
+points it at another manager.`,
 		Example: `  netctl node drain --move-volumes node3
   netctl uninstall root@192.0.2.3`,
 		Args: cli.ExactArgs(1),
@@ -83,6 +89,13 @@ node has the only copy of a volume. It never deletes a volume.`,
 				}
 				return followDrain(ctx, manager.Docker, docker.Out(), n.ID)
 			}
+			o.State = func(ctx context.Context) (*store.View, error) { return clusterState(ctx, docker) }
+			o.Contexts = func(ctx context.Context, clusterID, nodeID string) ([]string, error) {
+				return contextsOn(ctx, docker, clusterID, nodeID)
+			}
+			o.MoveContext = func(ctx context.Context, name string, to provision.Installed, addr string) error {
+				return moveContext(ctx, docker, name, to, addr)
+			}
 			return provision.Uninstall(cmd.Context(), provisionConfig(docker, ""), o)
 		},
 	}
@@ -91,4 +104,40 @@ node has the only copy of a volume. It never deletes a volume.`,
 	f.StringArrayVar(&o.Destinations, "ssh", nil, sshUsage)
 	f.DurationVar(&o.Timeout, "timeout", 2*time.Minute, "How long to wait for each change of the cluster")
 	return cmd
+}
+
+// lossCheckTimeout is short, because the removal of a compromised node is urgent.
+const lossCheckTimeout = 3 * time.Second
+
+// warnOfLosses makes "node rm --force" name the data that leaves the cluster. The API's response has no warnings.
+func warnOfLosses(docker command.Cli, rm *cobra.Command) {
+	rm.Long = `Remove one or more nodes from the swarm.
+
+A node requires --force if it is up, or if it has the last current copy of a
+service's data. The command then names the volumes that leave the cluster.`
+	rm.Example = "  netctl node rm node3"
+	remove := rm.RunE
+	rm.RunE = func(cmd *cobra.Command, args []string) error {
+		if !cmd.Flags().Changed("force") {
+			return remove(cmd, args)
+		}
+		ctx, cancel := context.WithTimeout(cmd.Context(), lossCheckTimeout)
+		defer cancel()
+		v, err := clusterState(ctx, docker)
+		if err != nil {
+			fmt.Fprintln(docker.Err(), "WARNING: failed to check the node's volumes:", err)
+			return remove(cmd, args)
+		}
+		for _, ref := range args {
+			n, err := store.Find[*api.Node](v, ref)
+			if err != nil {
+				continue // the removal reports this error
+			}
+			if losses := localvolumes.LastCopies(v, n.ID); len(losses) > 0 {
+				fmt.Fprintf(docker.Err(), "WARNING: node %s has the last current copy of these volumes: %s\n", ref,
+					oneLine(losses.String()))
+			}
+		}
+		return remove(cmd, args)
+	}
 }

@@ -379,7 +379,7 @@ func (in *installer) initOrJoin(ctx context.Context, p placement) error {
 }
 
 // grantAccess prepares a manager for ssh:// contexts.
-func (in *installer) grantAccess(ctx context.Context, p placement, result *Installed) error {
+func (s *session) grantAccess(ctx context.Context, p placement, result *Installed) error {
 	if !p.manager {
 		return nil
 	}
@@ -388,16 +388,16 @@ func (in *installer) grantAccess(ctx context.Context, p placement, result *Insta
 		result.Manager, result.DockerIsShoal = p.destination, linked == "shoal"
 	}
 	if linked == "snap" {
-		in.printf("%s: WARNING: the docker CLI connects through the server's Docker snap, which cannot open Shoal's "+
+		s.printf("%s: WARNING: the docker CLI connects through the server's Docker snap, which cannot open Shoal's "+
 			"socket: use netctl, or run netctl remote enable for a context with TLS", p)
 	}
 	if err != nil || p.sudo == nil {
 		return err
 	}
 	if user, err := p.run(ctx, "grant"); err != nil {
-		in.printf("%s: WARNING: failed to give the user access to the API, so connect as root: %v", p, err)
+		s.printf("%s: WARNING: failed to give the user access to the API, so connect as root: %v", p, err)
 	} else if user != "" {
-		in.printf("%s: added %s to the group shoal-admin, which has full access to the cluster", p, user)
+		s.printf("%s: added %s to the group shoal-admin, which has full access to the cluster", p, user)
 	}
 	return nil
 }

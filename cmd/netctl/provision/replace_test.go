@@ -61,16 +61,6 @@ func TestRebootKeepsTheQuorum(t *testing.T) {
 	expectError(t, err, "node h3 is down")
 }
 
-func TestUninstallProtectsTheOnlyCopy(t *testing.T) {
-	copies := []api.VolumeCopy{
-		{Name: "only", NodeID: "n", Status: "unbound"},
-		{Name: "replica", NodeID: "n", Status: "bound"}, {Name: "replica", NodeID: "other", Status: "bound"},
-		{Name: "cache", NodeID: "n", Status: "unbound"}, {Name: "cache", NodeID: "other", Status: "unbound"},
-		{Name: "given-up", NodeID: "n", Status: "released"}, {Name: "db" + api.OldCopyMark + "1", NodeID: "n"},
-	}
-	expectError(t, checkVolumes(copies, swarm.Node{ID: "n"}), "these volumes: only, replica. Run")
-}
-
 func TestFailoverIsOfferedOnceForEachLostGroup(t *testing.T) {
 	copies := []api.VolumeCopy{{Name: "kept", NodeID: "new"}, {Name: "cache", NodeID: "old", Status: "bound"}}
 	for _, group := range [][]string{{"data", "wal"}, {"kept"}} {

@@ -11,8 +11,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	docker "github.com/moby/moby/client"
 
-	"shoal/cmd/netctl/client"
-	"shoal/control/api"
+	"shoal/control/orchestrate/localvolumes"
+	"shoal/control/store"
 )
 
 // UninstallOptions describe the removal of a server. Snapshot is unused.
@@ -24,12 +24,21 @@ type UninstallOptions struct {
 	Force bool
 	// Drain drains a node through a manager, and waits until it is empty.
 	Drain func(ctx context.Context, manager Daemon, n swarm.Node) error
+	// State reads the cluster's state.
+	State func(ctx context.Context) (*store.View, error)
+	// Contexts returns the names of the Docker contexts that connect to a node.
+	Contexts func(ctx context.Context, clusterID, nodeID string) ([]string, error)
+	// MoveContext points a context at the manager to.Manager, which advertises addr.
+	MoveContext func(ctx context.Context, name string, to Installed, addr string) error
 }
 
 // Uninstall removes a server from its cluster, and then removes the package. The volumes stay on the server.
 func Uninstall(ctx context.Context, config Config, o UninstallOptions) error {
 	return withUpgrader(ctx, config, o.UpgradeOptions, func(u *upgrader) error {
 		srv, n, err := u.checkUninstall(ctx, o)
+		if err == nil && n.ID != "" {
+			err = u.useOtherManager(ctx, n, o)
+		}
 		if err != nil {
 			return fmt.Errorf("nothing was changed:\n%w", err)
 		}
@@ -54,9 +63,11 @@ func (u *upgrader) checkUninstall(ctx context.Context, o UninstallOptions) (srv 
 		return nil, n, err
 	}
 	u.printf("%s: checking the server", srv)
-	if err = u.connect(ctx, srv); err == nil {
-		err = srv.readFacts(ctx)
+	if err = u.connect(ctx, srv); err != nil {
+		saved, savedErr := u.Saved(u.cluster.ID)
+		return nil, n, errors.Join(fmt.Errorf("%s: %w\n%s", srv, err, removalAdvice(u.cluster, saved, srv)), savedErr)
 	}
+	err = srv.readFacts(ctx)
 	if err == nil && srv.running {
 		err = poll(ctx, settleTimeout, func() error { return srv.readMembership(ctx) })
 	}
@@ -66,27 +77,71 @@ func (u *upgrader) checkUninstall(ctx context.Context, o UninstallOptions) (srv 
 	if n, err = nodeOf(srv.facts, u.cluster); err != nil || n.ID == "" {
 		return srv, n, err
 	}
-	if !o.Force {
-		copies, err := client.VolumeCopies.Call(ctx, u.Cluster.Shoal, nil)
-		if err = errors.Join(err, checkVolumes(copies, n)); err != nil {
-			return nil, n, err
-		}
+	v, err := o.State(ctx)
+	if err == nil {
+		err = checkLosses(localvolumes.LastCopies(v, n.ID), n, o.Force)
 	}
-	if !isManager(n) {
+	if err != nil && o.Force {
+		u.printf("%s: WARNING: %v", srv, err)
 		return srv, n, nil
 	}
-	// The current context may lead to this manager, which is about to be demoted.
+	return srv, n, err
+}
+
+// removalAdvice returns the commands that remove the node of an unreachable server. saved maps node IDs to SSH
+// destinations.
+func removalAdvice(c cluster, saved map[string]string, srv *server) string {
+	const intro = "If the server is permanently lost, "
+	nodes := slices.DeleteFunc(slices.Clone(c.nodes), func(n swarm.Node) bool {
+		return saved[n.ID] != srv.destination && n.Status.Addr != srv.spec.Host &&
+			!strings.EqualFold(nameOf(n), srv.spec.Host)
+	})
+	if len(nodes) != 1 {
+		return intro + "find its node with netctl node ls, and run netctl node demote NODE and netctl node rm NODE"
+	}
+	n, demote := nodes[0], ""
+	if isManager(n) {
+		demote = "\n    netctl node demote " + n.ID
+	}
+	return fmt.Sprintf("%sremove its node %s, which is %s:%s\n    netctl node rm %s", intro, nameOf(n), n.Status.State,
+		demote, n.ID)
+}
+
+// useOtherManager makes this command and the user's contexts independent of the node. It precedes the removal, so that
+// an interrupted command can be repeated.
+func (u *upgrader) useOtherManager(ctx context.Context, n swarm.Node, o UninstallOptions) error {
+	contexts, err := o.Contexts(ctx, u.cluster.ID, n.ID)
+	if err != nil || !isManager(n) && len(contexts) == 0 {
+		return err
+	}
 	isOther := func(other swarm.Node) bool { return other.ID != n.ID && isManager(other) && checkReady(other) == nil }
 	first := slices.IndexFunc(u.cluster.nodes, isOther)
 	if first < 0 {
-		return nil, n, fmt.Errorf("%s is the only working manager: promote another node first. To delete the "+
+		return fmt.Errorf("%s is the only working manager: promote another node first. To delete the "+
 			"cluster, run netctl swarm leave --force on the server, and remove the package shoal", nameOf(n))
 	}
-	err = u.connectAll(ctx, func(other swarm.Node) bool { return other.ID == u.cluster.nodes[first].ID })
-	if err == nil {
-		u.Cluster = u.servers[len(u.servers)-1].Daemon
+	manager := u.cluster.nodes[first]
+	if err := u.connectAll(ctx, func(other swarm.Node) bool { return other.ID == manager.ID }); err != nil {
+		if isManager(n) {
+			return err
+		}
+		u.printf("WARNING: failed to point the context %s at a manager: %v", strings.Join(contexts, ", "), err)
+		return nil
 	}
-	return srv, n, err
+	srv := u.servers[len(u.servers)-1]
+	u.Cluster = srv.Daemon
+	for _, name := range contexts {
+		to := Installed{ClusterID: u.cluster.ID}
+		err := u.grantAccess(ctx, placement{server: srv, manager: true}, &to)
+		if err == nil {
+			err = o.MoveContext(ctx, name, to, manager.Status.Addr)
+		}
+		if err != nil {
+			u.printf("WARNING: failed to point the context %[1]s at node %[2]s: %[3]v\n"+
+				"    Run netctl context update %[1]s --docker host=URL", name, nameOf(manager), err)
+		}
+	}
+	return nil
 }
 
 // nodeOf returns the node of a server, which may have left the cluster during an interrupted run.
@@ -111,23 +166,21 @@ func nodeOf(f facts, c cluster) (swarm.Node, error) {
 // labelUninstall marks a node before it leaves, so that a repeated run can find the node of the server.
 const labelUninstall = "netctl.uninstall"
 
-// checkVolumes returns an error if the cluster would lose data with the node.
-func checkVolumes(copies []api.VolumeCopy, n swarm.Node) error {
-	var names []string
-	for _, c := range copies {
-		elsewhere := slices.ContainsFunc(copies, func(other api.VolumeCopy) bool {
-			return other.Name == c.Name && other.NodeID != n.ID && other.Status != "missing"
-		})
-		obsolete := c.Status == "released" || c.Status == "missing" || strings.Contains(c.Name, api.OldCopyMark)
-		if c.NodeID == n.ID && !obsolete && (c.NeededByService || c.Status == "bound" || !elsewhere) {
-			names = append(names, c.Name)
-		}
-	}
-	if len(names) == 0 {
+// checkLosses returns an error that names the data that the cluster loses with the node, if any.
+func checkLosses(losses localvolumes.Losses, n swarm.Node, force bool) error {
+	if len(losses) == 0 {
 		return nil
 	}
-	return fmt.Errorf("node %s has the only copy of these volumes: %s. Run netctl node drain --move-volumes %[1]s or "+
-		"netctl volume move, or add --force to leave them on the server", nameOf(n), strings.Join(names, ", "))
+	const orForce = ", or add --force to leave them on the server"
+	advice := "Run netctl node drain --move-volumes " + nameOf(n) + " or netctl volume move" + orForce
+	standby := slices.IndexFunc(losses, func(l localvolumes.Loss) bool { return l.Standby != nil })
+	if force {
+		advice = "They leave the cluster with the server"
+	} else if standby >= 0 {
+		advice = fmt.Sprintf("Run netctl volume failover --standby %s %s and then netctl volume move%s",
+			losses[standby].Standby.ID, losses[standby].Volume, orForce)
+	}
+	return fmt.Errorf("node %s has the only copy of these volumes: %s. %s", nameOf(n), losses, advice)
 }
 
 func (u *upgrader) removeMember(ctx context.Context, srv *server, n swarm.Node, o UninstallOptions) error {

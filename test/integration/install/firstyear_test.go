@@ -74,9 +74,9 @@ func testFirstYear(o operator, packages string) {
 	o.succeeds("snapshot save "+snapshot, "saved")
 
 	o.fails("uninstall root@"+o.Hosts[2], "only copy of these volumes: data")
-	o.succeeds("uninstall root@"+o.Hosts[0], "is uninstalled")
+	o.succeeds("uninstall root@"+o.Hosts[0], "(?s)now connects to.*is uninstalled")
 	o.on(o.Hosts[0], "! test -e /usr/bin/shoald -o -L /usr/bin/docker -o -e /var/lib/shoal/membership.json")
-	o.succeeds(roles, `\nserver2,Ready,manager\nserver3,Ready,manager\n$`)
+	o.succeeds(roles, `^server2,Ready,manager\nserver3,Ready,manager\n$`)
 	o.awaits("status", "tolerates no failure")
 
 	o.rebuild(o.Hosts[1:]...)
