@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/docker/cli/cli"
@@ -12,8 +11,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal/cmd/netctl/provision"
-	"shoal/control/api"
-	"shoal/control/orchestrate/localvolumes"
 	"shoal/control/store"
 )
 
@@ -104,40 +101,4 @@ points it at another manager.`,
 	f.StringArrayVar(&o.Destinations, "ssh", nil, sshUsage)
 	f.DurationVar(&o.Timeout, "timeout", 2*time.Minute, "How long to wait for each change of the cluster")
 	return cmd
-}
-
-// lossCheckTimeout is short, because the removal of a compromised node is urgent.
-const lossCheckTimeout = 3 * time.Second
-
-// warnOfLosses makes "node rm --force" name the data that leaves the cluster. The API's response has no warnings.
-func warnOfLosses(docker command.Cli, rm *cobra.Command) {
-	rm.Long = `Remove one or more nodes from the swarm.
-
-A node requires --force if it is up, or if it has the last current copy of a
-service's data. The command then names the volumes that leave the cluster.`
-	rm.Example = "  netctl node rm node3"
-	remove := rm.RunE
-	rm.RunE = func(cmd *cobra.Command, args []string) error {
-		if !cmd.Flags().Changed("force") {
-			return remove(cmd, args)
-		}
-		ctx, cancel := context.WithTimeout(cmd.Context(), lossCheckTimeout)
-		defer cancel()
-		v, err := clusterState(ctx, docker)
-		if err != nil {
-			fmt.Fprintln(docker.Err(), "WARNING: failed to check the node's volumes:", err)
-			return remove(cmd, args)
-		}
-		for _, ref := range args {
-			n, err := store.Find[*api.Node](v, ref)
-			if err != nil {
-				continue // the removal reports this error
-			}
-			if losses := localvolumes.LastCopies(v, n.ID); len(losses) > 0 {
-				fmt.Fprintf(docker.Err(), "WARNING: node %s has the last current copy of these volumes: %s\n", ref,
-					oneLine(losses.String()))
-			}
-		}
-		return remove(cmd, args)
-	}
 }

@@ -12,7 +12,6 @@ import (
 // blocks. It also adds the command "node drain".
 func extendNode(docker command.Cli, node *cobra.Command) {
 	node.AddCommand(drainCommand(docker), rebootCommand(docker))
-	warnOfLosses(docker, subcommand(node, "rm"))
 	ls := subcommand(node, "ls")
 	ls.Long = `List nodes in the swarm.
 
