@@ -150,7 +150,8 @@ func (d *stackDeployer) check(ctx context.Context, s *stackfile.Stack) error {
 		return err
 	}
 	for _, l := range rejected.Losses {
-		question := fmt.Sprintf("After this deployment, %s.\nTo keep the data, %s.\nDeploy anyway?", l.Message, l.Advice)
+		question := fmt.Sprintf("After this deployment, %s.\nTo keep the data, %s.\nDeploy anyway?",
+			l.Message, l.Advice)
 		if !confirm(ctx, d.docker, question) {
 			return err
 		}

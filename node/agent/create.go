@@ -73,8 +73,8 @@ func (w *taskRunner) makeContainer(
 const predecessorPoll = 20 * time.Millisecond
 
 // awaitPredecessor waits while an earlier task of the same slot is stopping, because both tasks would use the same
-// volumes. The leader cannot order the two tasks if the stack was redeployed, or if the node was down. It also waits for
-// a removed service with the same storage, because that service may have been renamed.
+// volumes. The leader cannot order the two tasks if the stack was redeployed, or if the node was down. It also waits
+// for a removed service with the same storage, because that service may have been renamed.
 func (a *Agent) awaitPredecessor(ctx context.Context, t *api.Task) error {
 	hasPaths := labels.InProject(t.ServiceLabels) && len(api.HostPaths(&t.Spec)) > 0
 	if t.Standalone() || len(api.LocalVolumeMounts(&t.Spec)) == 0 && !hasPaths {

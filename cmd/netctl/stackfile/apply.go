@@ -96,7 +96,8 @@ func (a *applier) putService(ctx context.Context, c serviceChange) error {
 // warn prints the warnings of a response that Check has not reported.
 func (a *applier) warn(service string, warnings []string) {
 	for _, warning := range warnings {
-		if !slices.Contains(a.stack.Notes, warning) && !slices.Contains(a.stack.Notes, "service "+service+": "+warning) {
+		if !slices.Contains(a.stack.Notes, warning) &&
+			!slices.Contains(a.stack.Notes, "service "+service+": "+warning) {
 			fmt.Fprintln(a.warnings, warning)
 		}
 	}

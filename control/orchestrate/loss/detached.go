@@ -36,7 +36,8 @@ func replaced(v View, was, is storage, target string, slot int) Risk {
 	r := Risk{Service: name, Probes: was.probes(v), IfWritten: Reject, IfUnknown: Reject,
 		Anonymous: api.IsKeptAnonymous(name, was.Mount) && (is.Source == "" || api.IsKeptAnonymous(name, is.Mount)),
 		Loss:      api.Loss{Kind: api.LossDetached, Name: was.volume(slot), Subpath: was.subpath}}
-	r.Message = fmt.Sprintf("service %s no longer sees the data of %s at %s", name, describe(was.location(slot)), target)
+	r.Message = fmt.Sprintf("service %s no longer sees the data of %s at %s", name,
+		describe(was.location(slot)), target)
 	if was.service.Spec.Name != name {
 		r.Message = fmt.Sprintf("service %s does not see the data that service %s has stored in %s at %s", name,
 			was.service.Spec.Name, describe(was.location(slot)), target)
@@ -79,8 +80,8 @@ func unnamed(v View, old *api.Service, is storage, target string) Risk {
 	}
 	for _, t := range v.TasksByService(old.ID) {
 		if t.NodeID != "" && t.ShouldRun() {
-			r.Probes = append(r.Probes, Probe{t.NodeID,
-				api.DataQuery{Container: api.ContainerID(t.ID), Target: target, Since: t.CreatedAt.Add(-clockTolerance)}})
+			r.Probes = append(r.Probes, Probe{t.NodeID, api.DataQuery{Container: api.ContainerID(t.ID),
+				Target: target, Since: t.CreatedAt.Add(-clockTolerance)}})
 		}
 	}
 	if host, can := importTarget(v, r, is); can {

@@ -37,7 +37,8 @@ func TestRegistryVolumes(t *testing.T) {
 	}
 	own := image("/own", platforms.DefaultSpec())
 	other := image("/other", ocispec.Platform{OS: "linux", Architecture: "s390x"})
-	cases := map[digest.Digest]string{own.Digest: "/own", index(other, own).Digest: "/own", index(other).Digest: "/other"}
+	cases := map[digest.Digest]string{own.Digest: "/own", index(other, own).Digest: "/own",
+		index(other).Digest: "/other"}
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		blob, found := blobs[path.Base(r.URL.Path)]
 		if !found {
