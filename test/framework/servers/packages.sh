@@ -44,6 +44,7 @@ broken() {
 # Arguments: the commit, and the directory with its source.
 released() {
 	cp -r "$2"/{packaging,docs,README.md} "$work"
+	ln -s "$2"/{cmd,go.mod,go.sum} "$work" # the license notices come from the sources
 	version=$(sed -n 's/^series=//p' "$2/packaging/version").$(git rev-list --count "$1")+g${1:0:8}
 	GOGC=400 CGO_ENABLED=0 go build -C "$2" -buildvcs=false -ldflags "-s -w -X main.version=$version" \
 		-o "$work/bin/" ./cmd/{shoald,netctl,shoal-log}
