@@ -146,14 +146,14 @@ func (d *stackDeployer) check(ctx context.Context, s *stackfile.Stack) error {
 	s.ConfirmedLosses, s.RenewAnonymous = d.confirmLoss, d.renewAnonymous
 	err := s.Check(ctx, d.docker.Client(), untimedClient(d.docker), d.options.Prune)
 	rejected, isLoss := errors.AsType[*stackfile.LossError](err)
-	if !isLoss || d.dryRun {
+	if !isLoss || d.dryRun || !d.docker.In().IsTerminal() {
 		return err
 	}
 	for _, l := range rejected.Losses {
 		question := fmt.Sprintf("After this deployment, %s.\nTo keep the data, %s.\nDeploy anyway?",
 			l.Message, l.Advice)
 		if !confirm(ctx, d.docker, question) {
-			return err
+			return errors.New("nothing was deployed, because the loss was not confirmed")
 		}
 		s.ConfirmedLosses = append(s.ConfirmedLosses, l.Name)
 	}

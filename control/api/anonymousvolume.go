@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"path"
@@ -42,6 +43,14 @@ func IsKeptAnonymous(service string, m mount.Mount) bool {
 // IsGenerationOf reports whether a volume belongs to any slot and generation of a service's anonymous volume.
 func IsGenerationOf(service string, m mount.Mount, volume string) bool {
 	return IsKeptAnonymous(service, m) && strings.HasPrefix(volume, anonymousPrefix(service, m.Target))
+}
+
+// IsUnusedGeneration reports whether a volume belongs to another generation of an anonymous volume than a spec mounts.
+func IsUnusedGeneration(spec *swarm.ServiceSpec, volume string) bool {
+	return slices.ContainsFunc(Mounts(spec), func(m mount.Mount) bool {
+		current := strings.TrimSuffix(m.Source, slotSuffix) + "."
+		return IsGenerationOf(spec.Name, m, volume) && !strings.HasPrefix(volume, current)
+	})
 }
 
 // IsImageVolume reports whether the managers have added a mount for the image's VOLUME instruction.
@@ -103,8 +112,9 @@ func isMountPoint(c *swarm.ContainerSpec, target string) bool {
 }
 
 // NameAnonymous names the remaining anonymous volumes of a service, and those that its image declares. It selects the
-// newest generation among the existing names, so that a redeployed stack finds its data. renew selects the next one.
-func (s *Service) NameAnonymous(declared []string, existing func() []string, renew bool) {
+// newest generation among the claimed names, or else among all existing names, so that a redeployed stack finds its
+// data. renew selects a new generation.
+func (s *Service) NameAnonymous(declared, claimed []string, existing func() []string, renew bool) {
 	c := s.Spec.TaskTemplate.ContainerSpec
 	for _, target := range declared {
 		// A volume for /tmp or /run would tie a stateless service to one node.
@@ -123,9 +133,10 @@ func (s *Service) NameAnonymous(declared []string, existing func() []string, ren
 			continue
 		}
 		prefix := anonymousPrefix(s.Spec.Name, m.Target)
-		generation := newestGeneration(prefix, existing())
-		if renew || generation == 0 {
-			generation++
+		last, newest := newestGeneration(prefix, claimed), newestGeneration(prefix, existing())
+		generation := cmp.Or(last, newest, 1)
+		if renew {
+			generation = max(last, newest) + 1
 		}
 		c.Mounts[i].Source = prefix + strconv.Itoa(generation) + suffix
 	}

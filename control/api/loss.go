@@ -26,6 +26,8 @@ type Loss struct {
 	Name string
 	// Subpath is the affected part of the volume or path.
 	Subpath string `json:",omitempty"`
+	// Empty is set if the storage had no files, but a running task may still have saved some.
+	Empty bool `json:",omitempty"`
 	// Message describes the loss, and Advice how to avoid it.
 	Message, Advice string
 }

@@ -28,15 +28,26 @@ func (a *API) keepAnonymous(ctx context.Context, v *store.View, s, old *api.Serv
 	var declared []string
 	if a.cfg.ImageVolumes != nil {
 		if declared, err = a.cfg.ImageVolumes(ctx, s.PinnedImage(), sent.header(v, s)); err != nil {
-			warnings = append(warnings, fmt.Sprintf("warning: the image of service %s could not be inspected, so a "+
-				"new VOLUME in it does not outlast a task: list that path in volumes: %v", s.Spec.Name, err))
+			warnings = append(warnings, fmt.Sprintf("warning: the image of service %s could not be inspected, so "+
+				"updates may erase a VOLUME that it declares: list that path in volumes: %v", s.Spec.Name, err))
 		}
 	}
 	if len(declared) > imageVolumesMax {
 		return nil, api.Errorf(api.Invalid, "the image declares more than %d volumes: add the label %s=%s to deploy "+
 			"it without keeping them", imageVolumesMax, labels.Volume, labels.VolumeMove)
 	}
-	s.NameAnonymous(declared, sync.OnceValue(func() []string { return volumeNames(v, s) }), renew)
+	var claimed []string
+	for _, b := range v.BindingsByService(s.Spec.Name) {
+		claimed = append(claimed, b.Volume)
+	}
+	known := len(api.Mounts(&s.Spec))
+	s.NameAnonymous(declared, claimed, sync.OnceValue(func() []string { return volumeNames(v, s) }), renew)
+	if old != nil && !renew { // a new major version of a database may expect its data in another directory
+		for _, m := range api.Mounts(&s.Spec)[known:] {
+			warnings = append(warnings, fmt.Sprintf("service %s gets an anonymous volume at %s, which its image "+
+				"declares", s.Spec.Name, m.Target))
+		}
+	}
 	return append(warnings, hiddenImageFiles(v, old, s)...), nil
 }
 
@@ -49,13 +60,10 @@ func replacesTasks(old, next *api.Service) bool {
 		!reflect.DeepEqual(old.Spec.EndpointSpec, stored.EndpointSpec)
 }
 
-// volumeNames returns the volumes of all nodes, and those that the service has used or was about to use.
+// volumeNames returns the volumes of all nodes, and those of the previous spec, which may not exist yet.
 func volumeNames(v *store.View, s *api.Service) (names []string) {
 	for _, m := range api.Mounts(s.PreviousSpec) {
 		names = append(names, m.Source)
-	}
-	for _, b := range v.BindingsByService(s.Spec.Name) {
-		names = append(names, b.Volume)
 	}
 	for _, n := range v.Nodes() {
 		if n.Volumes != nil {

@@ -187,7 +187,9 @@ func (a *API) judgeDeployment(ctx context.Context, before, after *store.View, co
 	}
 	risks := loss.OfDeployment(before, after, deployed)
 	for i, r := range risks {
-		consents[r.Service].apply(&risks[i])
+		if c := consents[r.Service]; c != nil {
+			c.apply(&risks[i])
+		}
 	}
 	j := a.judge(ctx, after, risks)
 	result.Losses, result.Sharers = j.rejected, loss.Sharers(deployed)

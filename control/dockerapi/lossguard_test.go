@@ -16,7 +16,6 @@ import (
 	"shoal/control/access"
 	"shoal/control/api"
 	"shoal/control/api/labels"
-	"shoal/control/api/problem"
 	"shoal/control/backup"
 	"shoal/control/orchestrate/loss"
 	"shoal/control/overview"
@@ -113,7 +112,7 @@ func (c *cluster) changeDatabase(words, query string) loss.Action {
 func (c *cluster) showsLoss(service string) bool {
 	v := c.store.View()
 	return slices.ContainsFunc(overview.OfService(epoch, v, v.ServiceByName(service), nil).Problems,
-		func(p overview.Problem) bool { return p.Code == problem.DataDetached || p.Code == problem.SecondWriter })
+		func(p overview.Problem) bool { return strings.Contains(p.Advice, labels.ConfirmLoss) })
 }
 
 func TestUpdatesAreJudgedByTheirResult(t *testing.T) {
@@ -136,9 +135,9 @@ func TestUpdatesAreJudgedByTheirResult(t *testing.T) {
 		{"full:/data", "full:/data/ other:/data/cache", loss.Ignore},
 		{"full:/data", "full:/data:ro", loss.Ignore},
 		{"/srv/db:/data/db", "/srv:/data", loss.Ignore},
-		{"empty:/data", "other:/data", loss.Warn},
+		{"empty:/data", "other:/data", loss.Report},
 	} {
-		c := withFiles(t, "full/db/rows", "/srv/db/rows")
+		c := withFiles(t, "full/db/rows", "/srv/db/rows", "empty")
 		c.runDatabase(test.before)
 		if got := c.changeDatabase(test.after, ""); got != test.want {
 			t.Errorf("%q to %q: got action %d, want %d", test.before, test.after, got, test.want)
@@ -220,10 +219,18 @@ func TestDeploymentIsJudgedAsAWhole(t *testing.T) {
 			t.Errorf("%s: got %+v, want the loss %q", name, result, test.loss)
 		}
 	}
+	c.expect(200, "mounts its data in volume full", "POST", "/shoal/stacks/check", prune)
 	c.expect(201, "both write to volume full", "POST", "/services/create", projectSpec("pg", "full:/data"))
 	if !c.showsLoss("shop_pg") {
 		t.Error("the status does not show a second writer that another client has created")
 	}
+}
+
+func TestRenamedServiceMayHaveUnsavedData(t *testing.T) {
+	c := withFiles(t)
+	c.runDatabase("empty:/data")
+	c.expect(200, "--confirm-loss service:shop_db", "POST", "/shoal/stacks/check",
+		stackStep(t, api.KindService, "shop_kv", projectSpec("kv", "empty:/data")))
 }
 
 func TestProjectsKeepAnonymousVolumes(t *testing.T) {
@@ -257,6 +264,17 @@ func TestProjectsKeepAnonymousVolumes(t *testing.T) {
 	}
 	expect("2")
 	c.reportVolumes(modules+"1.1", modules+"2.1", pg+"1.1", pg+"2.1")
+	c.expect(200, "", "DELETE", "/services/shop_db", nil)
+	c.runDatabase(file)
+	expect("2")
+
+	c.changeDatabase(file+" shoal.renew-anon-volumes=true", "")
+	for _, name := range []string{modules + "2.1", modules + "3.1", pg + "2.1", pg + "3.1"} {
+		b := api.NewVolumeBinding(name, c.self())
+		b.Claims = []api.VolumeClaim{{Service: "shop_db", Slot: 1}}
+		c.commit(api.Create(b))
+	}
+	c.changeDatabase(file, "&rollback=previous")
 	c.expect(200, "", "DELETE", "/services/shop_db", nil)
 	c.runDatabase(file)
 	expect("2")

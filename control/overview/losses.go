@@ -23,6 +23,8 @@ func (c *serviceCheck) losses() {
 		p := Problem{Code: problem.DataDetached, Reason: l.Message, Since: c.s.UpdatedAt}
 		if l.Kind == api.LossSecondWriter {
 			p.Code = problem.SecondWriter
+		} else if l.Empty {
+			p.Code = problem.StorageDetached
 		}
 		c.add(path.Join("/loss", l.Name, l.Subpath), p,
 			problem.Args{"advice": l.Advice, "name": localvolumes.Arg(l.Name)})

@@ -115,6 +115,17 @@ func EndBindings(v View, old, next *api.Service) (ops []api.Op) {
 	return ops
 }
 
+// EndUnusedGenerations returns the operations that leave a removed service with claims on only those generations of its
+// anonymous volumes that it used last. After a rollback, they are not the newest.
+func EndUnusedGenerations(v View, removed *api.Service) (ops []api.Op) {
+	for _, b := range v.BindingsByService(removed.Spec.Name) {
+		if api.IsUnusedGeneration(&removed.Spec, b.Volume) {
+			ops = append(ops, withoutClaims(b, ofService(removed.Spec.Name)))
+		}
+	}
+	return ops
+}
+
 // PlanService binds the slots of a service to the volumes that they use, and stops the tasks whose volumes are released
 // or being moved. The view must show each operation after apply has returned.
 func PlanService(now time.Time, v View, s *api.Service, newID func() string, apply func(...api.Op)) {

@@ -7,6 +7,7 @@ import (
 	"github.com/moby/moby/api/types/mount"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 )
 
 // detached returns a risk for each path of the containers whose storage changes.
@@ -43,19 +44,25 @@ func replaced(v View, was, is storage, target string, slot int) Risk {
 			was.service.Spec.Name, describe(was.location(slot)), target)
 	}
 	switch {
+	case labels.InProject(was.service.Spec.Labels) && !labels.InProject(is.service.Spec.Labels):
+		r.Advice = "deploy the project with a current netctl, because this client does not support project mode"
 	case was.Target != target:
 		r.Advice = "remove the new mount at " + target
 	case api.IsHostPath(r.Name) || was.subpath != "":
 		r.Advice = "restore the previous mount at " + target
 	default:
 		r.Advice = fmt.Sprintf("restore the previous mount, or mount a volume with `name: %s` at %s", r.Name, target)
-		if host, can := importTarget(v, r, is); can {
-			r.Advice += fmt.Sprintf(", or stop the service and run `netctl volume export %s | netctl volume import "+
-				"%s %s`", r.Name, is.volume(1), host)
-		}
 	}
-	if was.Target == target && !was.ReadOnly && !slices.Contains(archiveTargets(&was.service.Spec), target) {
-		r.IfUnused = Warn // an application such as Redis may write its first file when it stops
+	exportable := !api.IsHostPath(r.Name) && was.subpath == "" && was.service.Spec.Mode.Replicated != nil
+	if host, can := importTarget(v, r, is); can && exportable {
+		r.CopyCommand = fmt.Sprintf("netctl service scale %s=0 && netctl volume export %s | netctl volume import %s %s",
+			was.service.Spec.Name, r.Name, is.volume(1), host)
+	}
+	if was.isDataMount(target) {
+		r.IfEmpty = Warn
+		if was.inUse(v) {
+			r.IfEmpty = Report
+		}
 	}
 	if was.Type == mount.TypeCluster { // no node can inspect it
 		r.Probes = []Probe{{}}
@@ -74,9 +81,9 @@ func unnamed(v View, old *api.Service, is storage, target string) Risk {
 	r := Risk{Service: name, IfWritten: Reject, Anonymous: api.IsKeptAnonymous(name, is.Mount),
 		Loss: api.Loss{Kind: api.LossDetached, Name: old.Spec.Name + ":" + target,
 			Message: fmt.Sprintf("service %s loses the data of its anonymous volume at %s", old.Spec.Name, target),
-			Advice:  "save the files with `netctl cp`"}}
+			Advice:  "let the application write its data to disk, and save the files with `netctl cp`"}}
 	if r.Anonymous {
-		r.IfUnknown = Warn
+		r.IfUnknown, r.IfEmpty = Warn, Warn
 	}
 	for _, t := range v.TasksByService(old.ID) {
 		if t.NodeID != "" && t.ShouldRun() {
@@ -85,7 +92,8 @@ func unnamed(v View, old *api.Service, is storage, target string) Risk {
 		}
 	}
 	if host, can := importTarget(v, r, is); can {
-		r.Advice = fmt.Sprintf("run `netctl pause %.12s && netctl cp %.12[1]s:%s/. - | netctl volume import %s %s`",
+		r.CopyCommand = fmt.Sprintf("netctl container pause %.12s && netctl cp %.12[1]s:%s/. - | netctl volume "+
+			"import %s %s",
 			r.Probes[0].Query.Container, target, is.volume(1), host)
 	}
 	r.sinceImport(v, is)
@@ -112,8 +120,9 @@ func (r *Risk) sinceImport(v View, is storage) {
 func leftByRemoval(v ClaimView, next *api.Service) (risks []Risk) {
 	name := next.Spec.Name
 	for _, b := range v.BindingsByService(name) {
-		l := api.Loss{Kind: api.LossDetached, Name: b.Volume, Advice: "mount it again", Message: fmt.Sprintf(
-			"service %s does not see the data of %s, which it used before it was removed", name, describe(b.Volume))}
+		l := api.Loss{Kind: api.LossDetached, Name: b.Volume, Advice: "restore the previous mount",
+			Message: fmt.Sprintf("service %s does not see the data of %s, which it used before it was removed", name,
+				describe(b.Volume))}
 		// A binding does not record which part of the volume was mounted.
 		mounted := sees(next, l) || slices.ContainsFunc(targets(next), func(target string) bool {
 			at := storageAt(next, target)

@@ -6,6 +6,7 @@
 package loss
 
 import (
+	"fmt"
 	"reflect"
 	"slices"
 	"strings"
@@ -59,8 +60,11 @@ type Risk struct {
 	ArchiveID string
 	// Anonymous is set if the storage is an anonymous volume that only gets a new generation.
 	Anonymous bool
-	// IfWritten applies if a node reports written files, IfUnknown if a node does not respond, and otherwise IfUnused.
-	IfWritten, IfUnknown, IfUnused Action
+	// CopyCommand copies the data to the new storage. It works only before a task has created that storage.
+	CopyCommand string
+	// IfWritten applies if a node reports written files, IfUnknown if a node does not respond, and IfEmpty if no node
+	// has files. An application such as Redis may write its first file when it stops.
+	IfWritten, IfUnknown, IfEmpty Action
 }
 
 // Probe is a query for one node.
@@ -71,28 +75,30 @@ type Probe struct {
 
 // Judge returns the loss and the action for the responses to the probes. Probes that failed have no response.
 func (r Risk) Judge(responses []api.DataReport) (api.Loss, Action) {
-	l, action := r.Loss, r.IfUnused
-	for _, report := range responses {
-		if len(report.Conflicts) > 0 {
-			l.Message += ": " + strings.Join(report.Conflicts, ", ")
+	l, action := r.Loss, r.IfWritten
+	switch written := slices.IndexFunc(responses, func(d api.DataReport) bool { return d.Written }); {
+	case written >= 0:
+		if conflicts := responses[written].Conflicts; len(conflicts) > 0 {
+			l.Message += ": " + strings.Join(conflicts, ", ")
 		}
-		if report.Written {
-			return l, r.IfWritten
-		}
-		if report.HasFiles {
-			action = min(Warn, r.IfWritten)
-		}
+	case len(responses) < len(r.Probes):
+		l.Message, action = l.Message+" (a node could not check the contents)", r.IfUnknown
+	case !slices.ContainsFunc(responses, func(d api.DataReport) bool { return d.HasFiles }):
+		l.Message, l.Empty, action = l.Message+" (no file has been saved there yet)", true, r.IfEmpty
+	case l.Kind == api.LossSecondWriter:
+		action = max(r.IfEmpty, min(action, Warn))
+	default:
+		l.Message, action = l.Message+" (its files are unchanged since they were copied)", min(action, Warn)
 	}
-	if len(responses) < len(r.Probes) {
-		l.Message += " (a node could not check the contents)"
-		action = max(action, r.IfUnknown)
+	if action == Reject && r.CopyCommand != "" {
+		l.Advice += ". An admin can also copy the data first: `" + r.CopyCommand + "`"
 	}
 	return l, action
 }
 
 // Limit lowers the actions of the risk to the given action.
 func (r *Risk) Limit(most Action) {
-	r.IfWritten, r.IfUnknown, r.IfUnused = min(r.IfWritten, most), min(r.IfUnknown, most), min(r.IfUnused, most)
+	r.IfWritten, r.IfUnknown, r.IfEmpty = min(r.IfWritten, most), min(r.IfUnknown, most), min(r.IfEmpty, most)
 }
 
 // OfService returns the risks of storing a service. old is nil for a new service.
@@ -133,6 +139,26 @@ func OfDeployment(before ClaimView, after View, deployed []*api.Service) (risks 
 			if wasDropped(other) && runsSameProgram(other, next) {
 				risks = append(risks, ofRename(before, after, other, next, deployed)...)
 			}
+		}
+	}
+	for _, old := range before.Services() {
+		if after.ServiceByName(old.Spec.Name) == nil {
+			risks = append(risks, ofRemoval(before, old, deployed)...)
+		}
+	}
+	return risks
+}
+
+// ofRemoval returns a warning for the data of a pruned service, which may have been renamed in an earlier deployment.
+func ofRemoval(v View, old *api.Service, deployed []*api.Service) (risks []Risk) {
+	for _, target := range targets(old) {
+		at := storageAt(old, target)
+		l := api.Loss{Kind: api.LossDetached, Name: at.volume(1), Subpath: at.subpath, Message: fmt.Sprintf(
+			"service %s is removed, and no service in the files mounts its data in %s", old.Spec.Name,
+			describe(at.location(1)))}
+		if at.writable() && !slices.ContainsFunc(deployed, func(s *api.Service) bool { return sees(s, l) }) {
+			risks = append(risks, Risk{Loss: l, Service: old.Spec.Name, Probes: at.probes(v), IfWritten: Warn,
+				IfUnknown: Warn})
 		}
 	}
 	return risks

@@ -56,7 +56,7 @@ func Lasting(v View, s *api.Service) []api.Loss {
 // usually contains nothing of the application, such as uploaded files.
 func Presumed(v View, old, next *api.Service) (losses []api.Loss) {
 	for _, r := range detached(v, old, next) {
-		if r.IfUnknown == Reject && r.IfUnused > Ignore {
+		if r.IfUnknown == Reject && r.IfEmpty > Ignore {
 			losses = append(losses, r.Loss)
 		}
 	}

@@ -105,6 +105,18 @@ func (s storage) slots() int {
 
 func (s storage) writable() bool { return s.Source != "" && !s.ReadOnly }
 
+// isDataMount reports whether a path is the target of a writable mount that receives no upload.
+func (s storage) isDataMount(target string) bool {
+	return s.Target == target && s.writable() && !slices.Contains(archiveTargets(&s.service.Spec), target)
+}
+
+// inUse reports whether a running task mounts the storage, and may therefore have unsaved data for it.
+func (s storage) inUse(v View) bool {
+	return slices.ContainsFunc(v.TasksByService(s.service.ID), func(t *api.Task) bool {
+		return t.Status.State == swarm.TaskStateRunning && mayHaveWritten(t, s.Source)
+	})
+}
+
 func describe(location string) string {
 	if api.IsHostPath(location) {
 		return "path " + location

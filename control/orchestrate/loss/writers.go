@@ -26,7 +26,11 @@ func secondWriters(v View, old, next *api.Service, beside func(other *api.Servic
 		if !sameTarget { // a backup or a web server usually mounts the data elsewhere
 			action = min(action, Warn)
 		}
-		risks = append(risks, Risk{Service: next.Spec.Name, Probes: shared.probes(v), IfWritten: action,
+		ifEmpty := Ignore
+		if shared.isDataMount(shared.Target) && shared.inUse(v) {
+			ifEmpty = action
+		}
+		risks = append(risks, Risk{Service: next.Spec.Name, Probes: shared.probes(v), IfWritten: action, IfEmpty: ifEmpty,
 			IfUnknown: action, Loss: api.Loss{Kind: api.LossSecondWriter, Name: api.WriterName(other.Spec.Name),
 				Message: fmt.Sprintf("services %s and %s both write to %s, which can corrupt a database",
 					other.Spec.Name, next.Spec.Name, describe(shared.location(1))),
