@@ -33,6 +33,7 @@ var operations = map[string]operation{
 	"deploy":           {run: (*cluster).deployNewer, overlaps: true},
 	"deploy-oldest":    {run: (*cluster).deployOldest, overlaps: true},
 	"edit-project":     {run: (*cluster).editProject, overlaps: true},
+	"lossy-edit":       {run: (*cluster).tryLossyEdit},
 	"rollback":         {run: (*cluster).rollBack, overlaps: true},
 	"scale":            {run: (*cluster).scale, overlaps: true},
 	"save-snapshot":    {run: commands("snapshot save snapshot.gz"), overlaps: true},

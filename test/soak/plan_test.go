@@ -40,7 +40,7 @@ func TestGeneratedStepsCoverTheTablesAndCanBeRepeated(t *testing.T) {
 // leader.
 const riskiestSteps = "deploy:1,rollback:16,move-volume:1,power-cut+move-volume:55,kill-daemon+drain:53," +
 	"partition+deploy:16,edit-project:1,restore-snapshot:1,undo-upgrade:1,power-cut-all:53,recover-quorum:1," +
-	"removed-returns:1,clone:2,lose-database:1"
+	"removed-returns:1,clone:2,lossy-edit:1,lose-database:1"
 
 func TestRiskiestStepsAreValid(t *testing.T) {
 	if _, err := ParseSteps(riskiestSteps); err != nil {

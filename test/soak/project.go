@@ -7,6 +7,7 @@ import (
 	"os"
 	"regexp"
 	"strconv"
+	"strings"
 
 	"shoal/test/framework/load"
 )
@@ -72,6 +73,27 @@ func (c *cluster) editProject(ctx context.Context) error {
 		}
 		return err
 	})
+}
+
+// tryLossyEdit deploys a file that would hide the database's data. The deployment must be rejected, and projectIsIntact
+// then checks the data.
+func (c *cluster) tryLossyEdit(ctx context.Context) error {
+	if !c.project.exists() {
+		return nil
+	}
+	file := fmt.Sprintf("checkout%d/lossy.yaml", c.project.version)
+	mount := pick(c.random, `"./other:/data", `, `"/data", `, "")
+	text := strings.Replace(projectFile, `"./data:/data", `, mount, 1)
+	if err := os.WriteFile(c.path(file), []byte(text), 0o644); err != nil {
+		return err
+	}
+	switch err := c.run(ctx, "stack deploy --project -c "+file+" project"); {
+	case err == nil:
+		return fmt.Errorf("a deployment replaced the data directory with %q without a confirmation", mount)
+	case !strings.Contains(err.Error(), "--confirm-loss"):
+		return err
+	}
+	return nil
 }
 
 var projectResponse = regexp.MustCompile(`image=(\d+)\nsecret=(\d+)\n`)
