@@ -150,6 +150,9 @@ func violation(f File, target string) string {
 	if f.Test() && (slices.Contains(testHelpers, target) || strings.HasPrefix(path.Base(target), path.Base(from))) {
 		return ""
 	}
+	if f.Test() && from == "test/sim" && strings.HasPrefix(target, "cmd/netctl/") {
+		return "" // starting netctl for each generated deployment would be too slow
+	}
 	if from == target || strings.HasPrefix(target, from+"/") && f.Test() {
 		return ""
 	}

@@ -32,6 +32,8 @@ type Config struct {
 	GossipScale         float64
 	// Fail is told what must never happen.
 	Fail func(format string, args ...any)
+	// Unwatched disables the checks of every commit and endpoint table, which saves CPU time.
+	Unwatched bool
 	// Seed draws what packets are lost.
 	Seed   uint64
 	Logger *slog.Logger

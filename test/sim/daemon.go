@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"shoal/node/daemon"
+	"shoal/node/freezer"
 	"shoal/test/framework/lab"
 )
 
@@ -34,18 +35,30 @@ func (h *Host) launch() (*run, error) {
 		Election: h.c.cfg.Election, GossipScale: h.c.cfg.GossipScale, Version: "sim", Logger: h.logger(),
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	r := &run{Daemon: daemon.New(cfg, h.machine.host(h.sockets())), cancel: cancel, ended: make(chan struct{})}
+	host := h.machine.host(h.sockets())
+	host.Freezer = freezer.New(filepath.Join(cfg.ExecDir, "pauses"), noCgroups{})
+	r := &run{Daemon: daemon.New(cfg, host), cancel: cancel, ended: make(chan struct{})}
 	go func() {
 		defer close(r.ended)
 		if r.err = r.Run(ctx); r.err != nil && ctx.Err() == nil {
 			h.c.fail("the daemon of %s ended: %v", h.name, r.err)
 		}
 	}()
-	r.watchers.Go(func() { h.c.watch.node(ctx, h, r.Daemon) })
+	if !h.c.cfg.Unwatched {
+		r.watchers.Go(func() { h.c.watch.node(ctx, h, r.Daemon) })
+	}
 	if err := h.awaitAPI(r); err != nil {
 		return nil, errors.Join(err, r.stop())
 	}
 	return r, nil
+}
+
+// noCgroups lets a node make standby copies. Its containers have no processes to pause.
+type noCgroups struct{}
+
+// Hold implements freezer.Containers.
+func (noCgroups) Hold(context.Context, []string) ([]string, func(), error) {
+	return nil, func() {}, nil
 }
 
 // stop ends the daemon in order, and returns what it could not do.

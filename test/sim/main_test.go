@@ -17,11 +17,21 @@ import (
 
 	"go.uber.org/goleak"
 
+	"shoal/node/freezer"
 	"shoal/test/framework/need"
+	"shoal/test/soak/edits"
 )
 
 // TestMain reports the leaked goroutines that findLeaks cannot attribute to a test, such as those that a timer started.
 func TestMain(m *testing.M) {
+	edits.ServeSSH()
+	if len(os.Args) == 4 && os.Args[1] == freezer.Command {
+		if err := freezer.Main(os.Args[2], os.Args[3]); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		return
+	}
 	before := goleak.IgnoreCurrent()
 	code := m.Run()
 	if err := awaitNoLeaks(func() error { return goleak.Find(before) }); err != nil {

@@ -200,7 +200,8 @@ func storedStateStep() Step {
 // simStep leaves TestLarge to make sim.
 func simStep() Step {
 	tests := goTest{Skip: "^TestLarge$", Packages: []string{"./test/sim"}}
-	return tests.with("SHOAL_SIM=short SHOAL_SIM_SEED=${SHOAL_SIM_SEED:-1}").step("short").when(onPaths("test/sim"))
+	return tests.with("SHOAL_SIM=short SHOAL_SIM_SEED=${SHOAL_SIM_SEED:-1}").step("short").
+		when(onPaths("test/sim", "test/soak/edits"))
 }
 
 // soakStep runs alone, because planned operations may lose no request.
@@ -227,7 +228,7 @@ func webUIStep() Step {
 // ownSuite lists the packages with lab tests that another suite or a make target runs.
 var ownSuite = []string{
 	"./test/e2e", "./test/conformance", "./test/upgrade", "./test/integration/webui", "./test/system/machine",
-	"./test/system/migrate", "./bench/engine", "./bench/mesh", "./test/soak",
+	"./test/system/migrate", "./bench/engine", "./bench/mesh", "./test/soak", "./test/soak/edits",
 }
 
 // lightPackages matches the packages whose lab tests start no containers. Most of them wait for the kernel to create

@@ -21,6 +21,8 @@ var parts = []part{
 	{"scripts", packages + "run conformance; make build; " + labTest +
 		"-tags lab -timeout 30m -parallel 8 -run '^TestScripts$/^(debian|installed)$' ./test/conformance"},
 	{"soak", "make soak SOAK='-time 15m -from-release'"},
+	{"edits", packages + "run; make build; " + labTest +
+		"-tags lab -timeout 60m ./test/soak/edits -run '^TestLabEditsLoseNoData$' -edits.time 15m"},
 	{"bind", packages + "run bind; make build; " + labTest +
 		"-tags lab,bind -run '^TestBIND$' ./test/integration/https"},
 	{"standby", packages + "run standby; make build; SHOAL_VOLUME_FAULTS=all " + labTest +

@@ -1,0 +1,206 @@
+// Package edits searches for changes that lose data silently. It generates sequences of edits to a Compose project,
+// deployments, requests of other clients and cluster changes, and compares what the services can read before and after
+// each step. test/sim runs the sequences on fake nodes, and this package's lab test runs them on real daemons.
+//
+// The package never predicts the result of a step, and shares no code with the product's checks.
+package edits
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"shoal/test/soak"
+)
+
+var (
+	stepList = flag.String("edits.steps", "", "sequences to run instead of generated sequences, separated by blanks")
+	list     = flag.Bool("edits.list", false, "list all distinct faults instead of stopping at the first")
+	shrink   = flag.Bool("edits.shrink", true, "search for fewer steps that cause the same fault")
+	timeout  = flag.Duration("edits.timeout", 2*time.Minute, "time for tasks to start and for status to name a loss")
+)
+
+// Generate returns the sequence of a seed. It creates and deploys a project, and then changes the project or the nodes.
+func Generate(seed uint64, changeNodes bool) (sequence []soak.Step) {
+	random := rand.New(rand.NewPCG(seed, 0))
+	add := func(count int, names ...string) {
+		for range count {
+			sequence = append(sequence, soak.Step{Operation: pick(random, names...), Seed: random.Uint64N(1000)})
+		}
+	}
+	add(1, "add-mount")
+	add(random.IntN(4), "add-mount", "add-mount", "add-service", "change-image", "protect", "run-locally", "gitignore")
+	add(1, "deploy")
+	if changeNodes {
+		add(random.IntN(2), "lose-node")
+		add(1+random.IntN(3), keys(nodeSteps)...)
+		add(1, "fail-over")
+		add(1, "deploy")
+		return sequence
+	}
+	// Each letter of a pattern selects a step from its group.
+	groups := map[rune][]string{
+		'c': keys(clientSteps), 'e': keys(fileEdits), 'd': {"deploy", "deploy-prune"}, 'r': {"rollback"},
+	}
+	for _, letter := range pick(random, "cr", "cc", "ed", "eed", "eedr", "edc", "eedcc", "ced", "ceed", "ededced") {
+		add(1, groups[letter]...)
+	}
+	return sequence
+}
+
+// Parse reads sequences in the form of soak.FormatSteps, separated by blanks.
+func Parse(t *testing.T, text string) (sequences [][]soak.Step) {
+	for field := range strings.FieldsSeq(text) {
+		var sequence []soak.Step
+		for entry := range strings.SplitSeq(field, ",") {
+			name, number, _ := strings.Cut(entry, ":")
+			seed, err := strconv.ParseUint(number, 10, 64)
+			names := slices.Concat(keys(fileEdits), keys(clientSteps), keys(nodeSteps))
+			if err != nil || !slices.Contains(names, name) {
+				t.Fatalf("invalid step %q: use NAME:SEED with one of %v", entry, names)
+			}
+			sequence = append(sequence, soak.Step{Operation: name, Seed: seed})
+		}
+		sequences = append(sequences, sequence)
+	}
+	return sequences
+}
+
+// Search runs sequences, and reports each kind of fault once.
+type Search struct {
+	// WithCluster calls use with a new cluster, and then removes the cluster.
+	WithCluster func(use func(*Cluster) error) error
+	// Clusters limits the concurrent clusters, and Stacks limits the concurrent sequences in each cluster.
+	Clusters, Stacks int
+
+	stacks atomic.Int64
+	mu     sync.Mutex
+	counts map[string]int
+}
+
+// Run runs the batches that next returns, until a batch is empty. Each batch uses one cluster, so a sequence that
+// changes nodes must be alone in its batch.
+func (s *Search) Run(t *testing.T, next func() [][]soak.Step) {
+	s.counts = map[string]int{}
+	var group errgroup.Group
+	group.SetLimit(s.Clusters)
+	start := func(batch ...[]soak.Step) { group.Go(func() error { s.runBatch(t, batch); return nil }) }
+	for _, sequence := range Parse(t, *stepList) {
+		start(sequence)
+	}
+	for batch := next(); *stepList == "" && len(batch) > 0 && (*list || !t.Failed()); batch = next() {
+		start(batch...)
+	}
+	_ = group.Wait() // runBatch reports to t
+	for _, name := range keys(s.counts) {
+		t.Logf("%6d %s", s.counts[name], name)
+	}
+	if s.counts["records written"] < s.counts["sequences"] {
+		t.Error("the services wrote too few records to test anything")
+	}
+}
+
+// count counts an event for the summary, and reports whether it is the first of its kind.
+func (s *Search) count(event string) (first bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.counts[event]++
+	return s.counts[event] == 1
+}
+
+func (s *Search) runBatch(t *testing.T, batch [][]soak.Step) {
+	ctx, reportLater := t.Context(), func() {}
+	err := s.WithCluster(func(c *Cluster) error {
+		var group errgroup.Group
+		group.SetLimit(s.Stacks)
+		for _, steps := range batch {
+			group.Go(func() error {
+				s.count("sequences")
+				switch f := s.try(ctx, c, steps); {
+				case f == nil, !s.count("FAULT " + f.kind):
+				case changesNodes(steps):
+					reportLater = func() { s.report(t, f, s.WithCluster) }
+				default:
+					s.report(t, f, func(use func(*Cluster) error) error { return use(c) })
+				}
+				return nil
+			})
+		}
+		return group.Wait()
+	})
+	if err != nil {
+		t.Error(err)
+	}
+	reportLater()
+}
+
+func (s *Search) report(t *testing.T, f *fault, withCluster func(func(*Cluster) error) error) {
+	t.Fail()
+	if *shrink {
+		soak.Shrink(f.steps, func(steps []soak.Step) (same bool) {
+			return withCluster(func(c *Cluster) error {
+				if again := s.try(t.Context(), c, steps); again != nil && again.kind == f.kind {
+					f, same = again, true
+				}
+				return nil
+			}) == nil && same
+		})
+	}
+	t.Errorf("%s\nTo repeat the steps: -edits.steps %s\n%s", f.kind, soak.FormatSteps(f.steps), f.detail)
+}
+
+// fault is a violated invariant. Faults of one kind probably have the same cause.
+type fault struct {
+	kind, detail string
+	steps        []soak.Step
+}
+
+func (f *fault) Error() string { return f.kind + ": " + f.detail }
+
+// try runs a sequence as a new stack, and returns its first fault or nil.
+func (s *Search) try(ctx context.Context, c *Cluster, steps []soak.Step) *fault {
+	r := &run{
+		Cluster: c, search: s, stack: fmt.Sprintf("s%06d", s.stacks.Add(1)), changesNodes: changesNodes(steps),
+		services: []*service{{name: "db", app: "db", image: PlainImage}}, views: map[string]*view{},
+	}
+	r.needsNetwork = slices.ContainsFunc(steps, func(s soak.Step) bool { return s.Operation == "protect" })
+	defer func() { _, _ = r.removeStack(ctx) }() // it only saves CPU time, and the sequence may have ended the cluster
+	for i, step := range steps {
+		err := r.step(ctx, step)
+		if errors.Is(err, errFinished) {
+			break
+		}
+		if err != nil {
+			f := &fault{kind: "the step did not complete", detail: err.Error()}
+			errors.As(err, &f)
+			return &fault{strings.TrimSuffix(step.Operation, "-prune") + ": " + f.kind, r.log + f.detail, steps[:i+1]}
+		}
+	}
+	return nil
+}
+
+func changesNodes(steps []soak.Step) bool {
+	return slices.ContainsFunc(steps, func(s soak.Step) bool { return nodeSteps[s.Operation].run != nil })
+}
+
+func keys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
+
+// pick returns the zero value for an empty list.
+func pick[T any](random *rand.Rand, from ...T) (picked T) {
+	if len(from) > 0 {
+		picked = from[random.IntN(len(from))]
+	}
+	return picked
+}
