@@ -42,6 +42,9 @@ var exceptions = []*exception{
 		`^release 5: GET /tasks\.query\.filters is `),
 	except("volume ls also lists standby copies", `^volume ls `, `^release 5: GET .*\.query\.standbys is new$`),
 
+	// Results that describe the build
+	except("schema prints the protocol version", `\bschema\b`, `^release 6: output\.Protocol is \d+ instead of 6$`),
+
 	// Conflicts, in lines that worked only in release 6
 	except("release 5 sent these empty values", ``, `^release 6: POST .*\.(Dns|Ulimits|DriverConfig) is new$`),
 
