@@ -38,7 +38,8 @@ type run struct {
 
 	deployed []swarm.Service
 	// views contains the last view of each service, including removed services.
-	views map[string]*view
+	views   map[string]*view
+	origins map[string]origin
 	// blocked is set if a service had no running task after the previous step.
 	blocked bool
 	// output is what the steps have printed since all services last ran.
@@ -140,7 +141,8 @@ func (r *run) attempt(ctx context.Context, name string) (rejection string, err e
 	if rejection != "" && !a.partial && !slices.EqualFunc(before, r.deployed, sameSpec) {
 		return "", &fault{kind: "a rejected step changed a service"}
 	}
-	losses := slices.Concat(r.lostRecords(views, a), r.secondWriters(views), r.endedProtections(before))
+	losses := slices.Concat(r.lostRecords(views, a), r.secondWriters(views),
+		r.lostWhileUnmounted(views), r.endedProtections(before))
 	remaining, err := r.recoverable(ctx)
 	if err != nil {
 		return "", err
@@ -239,7 +241,7 @@ func (r *run) lostRecords(views map[string]*view, a action) (losses []loss) {
 			case v.ID != old.ID:
 				l.kind = "left behind by a new service"
 			case !p.RW:
-				l.kind = "lost from a read-only mount"
+				l.kind, l.severe = "lost from a read-only mount", l.severe && r.origins[record].serviceID == v.ID
 			case !slices.ContainsFunc(v.mounts,
 				func(m container.MountPoint) bool { return cmp.Or(m.Name, m.Source) == p.storage() }):
 				l.kind = "unmounted"
@@ -251,6 +253,22 @@ func (r *run) lostRecords(views map[string]*view, a action) (losses []loss) {
 			}
 			l.kind = "records in " + p.kind() + " were " + l.kind
 			losses = append(losses, l)
+		}
+	}
+	return losses
+}
+
+// lostWhileUnmounted finds the records that no service could read before the step, and that are missing from their
+// storage although a service mounts it again. The user has given them up earlier, so they only justify a rejection.
+func (r *run) lostWhileUnmounted(views map[string]*view) (losses []loss) {
+	mounts := func(v *view, storage string) bool {
+		return v != nil && slices.ContainsFunc(v.mounts, func(m container.MountPoint) bool { return m.Name == storage })
+	}
+	for name, v := range views {
+		for record, from := range r.origins {
+			if mounts(v, from.storage) && !mounts(r.views[name], from.storage) && v.records[record] == nil {
+				losses = append(losses, loss{optional: true})
+			}
 		}
 	}
 	return losses

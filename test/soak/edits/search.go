@@ -129,7 +129,9 @@ func (s *Search) runBatch(t *testing.T, batch [][]soak.Step) {
 			group.Go(func() error {
 				s.count("sequences")
 				switch f := s.try(ctx, c, steps); {
-				case f == nil, !s.count("FAULT " + f.kind):
+				case f == nil:
+				case !s.count("FAULT " + f.kind):
+					t.Logf("%s: also with %s", f.kind, soak.FormatSteps(f.steps))
 				case changesNodes(steps):
 					reportLater = func() { s.report(t, f, s.WithCluster) }
 				default:
@@ -174,6 +176,7 @@ func (s *Search) try(ctx context.Context, c *Cluster, steps []soak.Step) *fault 
 	r := &run{
 		Cluster: c, search: s, stack: fmt.Sprintf("s%06d", s.stacks.Add(1)), changesNodes: changesNodes(steps),
 		services: []*service{{name: "db", app: "db", image: PlainImage}}, views: map[string]*view{},
+		origins: map[string]origin{},
 	}
 	r.needsNetwork = slices.ContainsFunc(steps, func(s soak.Step) bool { return s.Operation == "protect" })
 	defer func() { _, _ = r.removeStack(ctx) }() // it only saves CPU time, and the sequence may have ended the cluster

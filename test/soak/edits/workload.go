@@ -39,6 +39,9 @@ type view struct {
 	outdated bool
 }
 
+// origin says which service wrote a record to which volume or path.
+type origin struct{ serviceID, storage string }
+
 // place is a directory of a container.
 type place struct {
 	dir string
@@ -141,7 +144,9 @@ func (r *run) write(v *view) error {
 		if err != nil {
 			return err
 		}
-		_, err = fmt.Fprintln(f, r.unique(v.app+"#"))
+		record := r.unique(v.app + "#")
+		r.origins[record] = origin{v.ID, v.databases()[dir].storage()}
+		_, err = fmt.Fprintln(f, record)
 		if err := errors.Join(err, f.Close()); err != nil {
 			return err
 		}
