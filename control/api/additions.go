@@ -115,6 +115,8 @@ var additions = withKinds(map[string]addition{
 	"cluster.RemovedNodes": {RemovalVersion, "records of removed nodes"},
 
 	"service.Losses":            {labels.LossVersion, "records of lost data"},
+	"service.FormerlyWritable":  {labels.LossVersion, "records of earlier mounts"},
+	"volumebinding.Removed":     {labels.LossVersion, "records of earlier mounts"},
 	"service.ConfirmedArchives": {labels.LossVersion, "confirmed uploads"},
 	"task.Observed.FilesKept":   {labels.LossVersion, "confirmed uploads"},
 })

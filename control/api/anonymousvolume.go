@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"path"
@@ -40,19 +39,6 @@ func IsKeptAnonymous(service string, m mount.Mount) bool {
 		strings.HasPrefix(m.Source, anonymousPrefix(service, m.Target))
 }
 
-// IsGenerationOf reports whether a volume belongs to any slot and generation of a service's anonymous volume.
-func IsGenerationOf(service string, m mount.Mount, volume string) bool {
-	return IsKeptAnonymous(service, m) && strings.HasPrefix(volume, anonymousPrefix(service, m.Target))
-}
-
-// IsUnusedGeneration reports whether a volume belongs to another generation of an anonymous volume than a spec mounts.
-func IsUnusedGeneration(spec *swarm.ServiceSpec, volume string) bool {
-	return slices.ContainsFunc(Mounts(spec), func(m mount.Mount) bool {
-		current := strings.TrimSuffix(m.Source, slotSuffix) + "."
-		return IsGenerationOf(spec.Name, m, volume) && !strings.HasPrefix(volume, current)
-	})
-}
-
 // IsImageVolume reports whether the managers have added a mount for the image's VOLUME instruction.
 func IsImageVolume(m mount.Mount) bool {
 	return m.VolumeOptions != nil && m.VolumeOptions.Labels[labelImageVolume] != ""
@@ -89,16 +75,23 @@ func WithoutAnonymousNames(spec swarm.ServiceSpec) swarm.ServiceSpec {
 // InheritAnonymous gives next the anonymous volumes of old. An image's volume stays even if the new image no longer
 // declares it, unless next mounts something else there.
 func InheritAnonymous(next, old *swarm.ServiceSpec) {
-	c := next.TaskTemplate.ContainerSpec
+	c, hasKept := next.TaskTemplate.ContainerSpec, false
 	for _, kept := range Mounts(old) {
 		if !IsKeptAnonymous(old.Name, kept) {
 			continue
 		}
+		hasKept = true
 		if i := mountIndex(c, kept.Target); i >= 0 && IsAnonymous(c.Mounts[i]) {
 			c.Mounts[i].Source = kept.Source
 		} else if IsImageVolume(kept) && !isMountPoint(c, kept.Target) {
 			c.Mounts = append(c.Mounts, kept)
 		}
+	}
+	if hasKept { // docker service update sorts the mounts by their sources, and another order would replace the tasks
+		before := old.TaskTemplate.ContainerSpec
+		slices.SortStableFunc(c.Mounts, func(a, b mount.Mount) int {
+			return mountIndex(before, a.Target) - mountIndex(before, b.Target)
+		})
 	}
 }
 
@@ -112,9 +105,8 @@ func isMountPoint(c *swarm.ContainerSpec, target string) bool {
 }
 
 // NameAnonymous names the remaining anonymous volumes of a service, and those that its image declares. It selects the
-// newest generation among the claimed names, or else among all existing names, so that a redeployed stack finds its
-// data. renew selects a new generation.
-func (s *Service) NameAnonymous(declared, claimed []string, existing func() []string, renew bool) {
+// newest generation among the existing names, or the next generation if renew is set.
+func (s *Service) NameAnonymous(declared []string, existing func() []string, renew bool) {
 	c := s.Spec.TaskTemplate.ContainerSpec
 	for _, target := range declared {
 		// A volume for /tmp or /run would tie a stateless service to one node.
@@ -133,10 +125,9 @@ func (s *Service) NameAnonymous(declared, claimed []string, existing func() []st
 			continue
 		}
 		prefix := anonymousPrefix(s.Spec.Name, m.Target)
-		last, newest := newestGeneration(prefix, claimed), newestGeneration(prefix, existing())
-		generation := cmp.Or(last, newest, 1)
-		if renew {
-			generation = max(last, newest) + 1
+		generation := newestGeneration(prefix, existing())
+		if renew || generation == 0 {
+			generation++
 		}
 		c.Mounts[i].Source = prefix + strconv.Itoa(generation) + suffix
 	}

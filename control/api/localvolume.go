@@ -133,6 +133,15 @@ type VolumeBinding struct {
 	Confirmed bool `json:",omitempty"`
 	// Released is set for a copy that an operator has given up or moved away. Its tasks stop, and it attracts no tasks.
 	Released bool `json:",omitempty"`
+	// Removed describes the removed services that have claims.
+	Removed []RemovedService `json:",omitempty"`
+}
+
+// RemovedService records how a removed service mounted its data.
+type RemovedService struct {
+	Name, Stack string
+	Replicas    uint64
+	Mounts      []mount.Mount
 }
 
 // VolumeClaim identifies a slot. It uses the service's name, because a redeployed stack has new service IDs.
@@ -165,9 +174,9 @@ func (b *VolumeBinding) ObjectMeta() *swarm.Meta { return &b.Meta }
 // ObjectSpec returns nil, because users do not write bindings.
 func (b *VolumeBinding) ObjectSpec() (any, *swarm.Version) { return nil, nil }
 
-// bindingForNodes omits the claims, which only the managers use.
+// bindingForNodes omits the fields that only the managers use.
 func bindingForNodes(o Object) Object {
 	out := *o.(*VolumeBinding)
-	out.Claims = nil
+	out.Claims, out.Removed = nil, nil
 	return &out
 }

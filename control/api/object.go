@@ -139,6 +139,8 @@ type Service struct {
 	Scaled *Scaled `json:"Scaled,omitempty"`
 	// Losses lists the losses that no user has confirmed. Some may have ended, so read them with loss.Lasting.
 	Losses []Loss `json:"Losses,omitempty"`
+	// FormerlyWritable lists the sources of read-only mounts that an earlier spec mounted for writing.
+	FormerlyWritable []string `json:"FormerlyWritable,omitempty"`
 	// ConfirmedArchives contains the IDs of the project files that may replace what the application has written.
 	ConfirmedArchives []string `json:"ConfirmedArchives,omitempty"`
 }

@@ -36,12 +36,13 @@ func (a *API) keepAnonymous(ctx context.Context, v *store.View, s, old *api.Serv
 		return nil, api.Errorf(api.Invalid, "the image declares more than %d volumes: add the label %s=%s to deploy "+
 			"it without keeping them", imageVolumesMax, labels.Volume, labels.VolumeMove)
 	}
-	var claimed []string
-	for _, b := range v.BindingsByService(s.Spec.Name) {
-		claimed = append(claimed, b.Volume)
+	if old == nil && !renew && !s.PerNode() {
+		if removed := loss.Removed(v, s.Spec.Name); removed != nil {
+			api.InheritAnonymous(&s.Spec, &removed.Spec)
+		}
 	}
 	known := len(api.Mounts(&s.Spec))
-	s.NameAnonymous(declared, claimed, sync.OnceValue(func() []string { return volumeNames(v, s) }), renew)
+	s.NameAnonymous(declared, sync.OnceValue(func() []string { return volumeNames(v, s) }), renew)
 	if old != nil && !renew { // a new major version of a database may expect its data in another directory
 		for _, m := range api.Mounts(&s.Spec)[known:] {
 			warnings = append(warnings, fmt.Sprintf("service %s gets an anonymous volume at %s, which its image "+
@@ -60,10 +61,13 @@ func replacesTasks(old, next *api.Service) bool {
 		!reflect.DeepEqual(old.Spec.EndpointSpec, stored.EndpointSpec)
 }
 
-// volumeNames returns the volumes of all nodes, and those of the previous spec, which may not exist yet.
+// volumeNames returns the volumes of all nodes, and those that the service has used or was about to use.
 func volumeNames(v *store.View, s *api.Service) (names []string) {
 	for _, m := range api.Mounts(s.PreviousSpec) {
 		names = append(names, m.Source)
+	}
+	for _, b := range v.BindingsByService(s.Spec.Name) {
+		names = append(names, b.Volume)
 	}
 	for _, n := range v.Nodes() {
 		if n.Volumes != nil {

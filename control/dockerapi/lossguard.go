@@ -1,6 +1,7 @@
 package dockerapi
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -74,10 +75,14 @@ func (p guardProposer) Propose(ctx context.Context, ops []api.Op) error {
 		c = &consent{}
 	}
 	c.warnings = nil // an earlier attempt may have seen another state
-	v := p.api.store().View()
+	v, all := p.api.store().View(), slices.Clip(ops)
 	for _, op := range ops {
 		s, isService := op.Object.(*api.Service)
-		if !isService || op.Action == api.ActionDelete {
+		if !isService {
+			continue
+		}
+		if op.Action == api.ActionDelete {
+			all = append(all, loss.RecordRemoval(v, cmp.Or(v.Service(s.ID), s))...)
 			continue
 		}
 		risks := loss.OfService(v, v.Service(s.ID), s)
@@ -91,7 +96,7 @@ func (p guardProposer) Propose(ctx context.Context, ops []api.Op) error {
 		c.warnings = append(c.warnings, j.warnings...)
 		loss.Record(v, s, j.reported, c.confirmed)
 	}
-	return p.next.Propose(ctx, ops)
+	return p.next.Propose(ctx, all)
 }
 
 func rejections(losses []api.Loss) (messages []string) {

@@ -250,6 +250,9 @@ func TestProjectsKeepAnonymousVolumes(t *testing.T) {
 	const file = "image=postgres :/node_modules"
 	c.runDatabase(file)
 	c.changeDatabase(file, "")
+	reordered := c.store.View().ServiceByName("shop_db").Copy().Spec
+	slices.Reverse(api.Mounts(&reordered))
+	c.expect(200, "", "POST", c.databaseUpdate(), reordered)
 	if c.store.View().ServiceByName("shop_db").PreviousSpec != nil {
 		t.Error("an unchanged deployment has updated the service")
 	}

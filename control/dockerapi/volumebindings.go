@@ -29,8 +29,6 @@ func (p bindingProposer) Propose(ctx context.Context, ops []api.Op) error {
 	for _, op := range ops {
 		if s, ok := op.Object.(*api.Service); ok && op.Action != api.ActionDelete {
 			all = append(all, localvolumes.EndBindings(v, v.Service(s.ID), s)...)
-		} else if ok && v.Service(s.ID) != nil {
-			all = append(all, localvolumes.EndUnusedGenerations(v, v.Service(s.ID))...)
 		}
 		n, volume := localvolumes.UnconfirmedStop(v, op)
 		if n == nil || probed[n.ID] {

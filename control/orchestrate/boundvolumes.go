@@ -32,12 +32,13 @@ func BoundVolumes(v View, s *api.Service, t *api.Task) []string {
 	if !api.UsesNodeStorage(&t.Spec) || !Stays(v, s) {
 		return nil
 	}
-	names := template.LocalVolumes(&s.Spec, &t.Spec, t.Slot)
+	var names []string // messages name the first entry, and a path must be moved before the volumes
 	for _, p := range FollowedPaths(v, s, &t.Spec) {
 		if t.NodeID == "" || bindsPath(v, p, t.NodeID) {
 			names = append(names, p.Path)
 		}
 	}
+	names = append(names, template.LocalVolumes(&s.Spec, &t.Spec, t.Slot)...)
 	// A spec does not show whether a volume that an operator created on the node is a network share.
 	return slices.DeleteFunc(names, v.Node(t.NodeID).HasSharedVolume)
 }

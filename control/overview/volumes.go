@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"path"
 	"slices"
+	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -27,7 +28,7 @@ func (c *serviceCheck) volumes() {
 		t := c.tasks[i]
 		n := c.view.Node(t.NodeID)
 		p := Problem{Code: problem.VolumeNodeDown, Since: n.DownSince, NodeID: t.NodeID,
-			Reason: localvolumes.WaitNote(c.view, c.s, t)}
+			Reason: localvolumes.WaitNote(c.view, c.s, t) + c.allVolumes(t)}
 		args := problem.Args{}
 		if n.HasSurvivor(t.ID) {
 			p.Code = problem.VolumeDaemonDown
@@ -54,6 +55,14 @@ func (c *serviceCheck) volumes() {
 		p := Problem{Code: problem.VolumeUnusedCopy, Since: t.StartedAt, Reason: other.Note}
 		c.add("/copy", p, c.copyArgs(t, other))
 	}
+}
+
+// allVolumes completes a reason that names only the first of a task's volumes.
+func (c *serviceCheck) allVolumes(t *api.Task) string {
+	if volumes := orchestrate.BoundVolumes(c.view, c.s, t); len(volumes) > 1 {
+		return ". The task uses these volumes: " + strings.Join(volumes, ", ")
+	}
+	return ""
 }
 
 // onRemovedNode reports the slots whose data has left the cluster with a node. The removal ends all problems of the
@@ -133,7 +142,7 @@ func (c *serviceCheck) awaitsVolume(q queue) bool {
 	if location.Wait == "" {
 		return false
 	}
-	p := Problem{Code: problem.VolumeUnavailable, Since: q.since, Reason: location.Wait}
+	p := Problem{Code: problem.VolumeUnavailable, Since: q.since, Reason: location.Wait + c.allVolumes(q.first)}
 	args := c.some(q.count)
 	if location.Moving {
 		p.Code = problem.VolumeMoving

@@ -58,6 +58,7 @@ func activate(v View, volume string, n *api.Node, claims ...api.VolumeClaim) api
 	next, write := api.NewVolumeBinding(volume, n), api.Create
 	if b := bindingOn(v, volume, n.ID); b != nil {
 		next.Meta, next.Claims, write = b.Meta, slices.Clone(b.Claims), api.Update
+		next.Removed = b.Removed
 		next.Confirmed = next.Confirmed || b.Confirmed && !b.Released
 	}
 	for _, c := range claims {
@@ -111,17 +112,6 @@ func EndBindings(v View, old, next *api.Service) (ops []api.Op) {
 			op = api.Delete(b)
 		}
 		ops = append(ops, op)
-	}
-	return ops
-}
-
-// EndUnusedGenerations returns the operations that leave a removed service with claims on only those generations of its
-// anonymous volumes that it used last. After a rollback, they are not the newest.
-func EndUnusedGenerations(v View, removed *api.Service) (ops []api.Op) {
-	for _, b := range v.BindingsByService(removed.Spec.Name) {
-		if api.IsUnusedGeneration(&removed.Spec, b.Volume) {
-			ops = append(ops, withoutClaims(b, ofService(removed.Spec.Name)))
-		}
 	}
 	return ops
 }

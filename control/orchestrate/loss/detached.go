@@ -2,6 +2,7 @@ package loss
 
 import (
 	"fmt"
+	"path"
 	"slices"
 
 	"github.com/moby/moby/api/types/mount"
@@ -12,7 +13,7 @@ import (
 
 // detached returns a risk for each path of the containers whose storage changes.
 func detached(v View, old, next *api.Service) (risks []Risk) {
-	for _, target := range targets(old, next) {
+	for _, target := range comparedPaths(old, next) {
 		was, is := storageAt(old, target), storageAt(next, target)
 		if was.Source != "" {
 			// Two slots are enough to show whether a template has changed.
@@ -67,7 +68,7 @@ func replaced(v View, was, is storage, target string, slot int) Risk {
 	if was.Type == mount.TypeCluster { // no node can inspect it
 		r.Probes = []Probe{{}}
 	}
-	if moved := is.Source == "" && sees(is.service, r.Loss); moved || was.ReadOnly {
+	if moved := is.Source == "" && sees(is.service, r.Loss); moved || !was.everWritable() {
 		r.Limit(Warn)
 	}
 	r.sinceImport(v, is)
@@ -116,24 +117,16 @@ func (r *Risk) sinceImport(v View, is storage) {
 	}
 }
 
-// leftByRemoval returns a risk for each volume that a removed service of the same name has used, and next does not.
-func leftByRemoval(v ClaimView, next *api.Service) (risks []Risk) {
-	name := next.Spec.Name
-	for _, b := range v.BindingsByService(name) {
-		l := api.Loss{Kind: api.LossDetached, Name: b.Volume, Advice: "restore the previous mount",
-			Message: fmt.Sprintf("service %s does not see the data of %s, which it used before it was removed", name,
-				describe(b.Volume))}
-		// A binding does not record which part of the volume was mounted.
-		mounted := sees(next, l) || slices.ContainsFunc(targets(next), func(target string) bool {
-			at := storageAt(next, target)
-			return at.Source == b.Volume || api.IsGenerationOf(name, at.Mount, b.Volume)
-		})
-		if !mounted {
-			was := storage{service: next}
-			query := api.DataQuery{Volume: b.Volume, Since: was.firstUse(v, b.NodeID, b.Volume)}
-			risks = append(risks, Risk{Loss: l, Service: name, Probes: []Probe{{b.NodeID, query}}, IfWritten: Report,
-				IfUnknown: Report})
+// comparedPaths returns the mount points of both services, and the paths at which old sees a directory that a nested
+// mount of next hides.
+func comparedPaths(old, next *api.Service) []string {
+	paths := targets(old, next)
+	for _, nested := range targets(next) {
+		outer := storageAt(next, path.Dir(nested))
+		if outer.Source != "" {
+			paths = append(paths, pathsTo(old, path.Join(outer.location(1), path.Base(nested)), 1)...)
 		}
 	}
-	return risks
+	slices.Sort(paths)
+	return slices.Compact(paths)
 }

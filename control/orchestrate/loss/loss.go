@@ -6,7 +6,6 @@
 package loss
 
 import (
-	"fmt"
 	"reflect"
 	"slices"
 	"strings"
@@ -31,6 +30,7 @@ type View interface {
 // ClaimView is a View that also finds the data of removed services.
 type ClaimView interface {
 	View
+	BindingsByNode(nodeID string) []*api.VolumeBinding
 	BindingsByService(name string) []*api.VolumeBinding
 }
 
@@ -136,8 +136,16 @@ func OfDeployment(before ClaimView, after View, deployed []*api.Service) (risks 
 			continue
 		}
 		for _, other := range before.Services() {
-			if wasDropped(other) && runsSameProgram(other, next) {
+			if wasDropped(other) {
 				risks = append(risks, ofRename(before, after, other, next, deployed)...)
+			}
+		}
+		if Removed(before, next.Spec.Name) != nil {
+			continue
+		}
+		for _, other := range removedFromStack(before, next.Ref().Stack) {
+			if wasDropped(other) {
+				risks = append(risks, leftBehind(before, other, next, Warn)...)
 			}
 		}
 	}
@@ -149,41 +157,37 @@ func OfDeployment(before ClaimView, after View, deployed []*api.Service) (risks 
 	return risks
 }
 
-// ofRemoval returns a warning for the data of a pruned service, which may have been renamed in an earlier deployment.
-func ofRemoval(v View, old *api.Service, deployed []*api.Service) (risks []Risk) {
-	for _, target := range targets(old) {
-		at := storageAt(old, target)
-		l := api.Loss{Kind: api.LossDetached, Name: at.volume(1), Subpath: at.subpath, Message: fmt.Sprintf(
-			"service %s is removed, and no service in the files mounts its data in %s", old.Spec.Name,
-			describe(at.location(1)))}
-		if at.writable() && !slices.ContainsFunc(deployed, func(s *api.Service) bool { return sees(s, l) }) {
-			risks = append(risks, Risk{Loss: l, Service: old.Spec.Name, Probes: at.probes(v), IfWritten: Warn,
-				IfUnknown: Warn})
-		}
-	}
-	return risks
-}
-
-// ofRename returns the risks for the data of a service that has probably been renamed to next.
+// ofRename returns the risks for the data of a service that may have been renamed to next.
 func ofRename(before, after View, old, next *api.Service, deployed []*api.Service) []Risk {
-	risks := slices.DeleteFunc(detached(before, old, next), func(r Risk) bool {
-		return slices.ContainsFunc(deployed, func(s *api.Service) bool { return sees(s, r.Loss) })
-	})
-	for i := range risks {
+	// Some users deploy one stack from several files, so a service that keeps running may not have been renamed.
+	pruned := after.ServiceByName(old.Spec.Name) == nil
+	if !runsSameProgram(old, next) {
+		if !pruned {
+			return nil
+		}
+		return leftBehind(before, old, next, Warn)
+	}
+	risks := detached(before, old, next)
+	for i, r := range risks {
 		risks[i].Anonymous = false
-		// Some users deploy one stack from several files, so a service that keeps running may not have been renamed.
-		if !inProject(old) || after.ServiceByName(old.Spec.Name) != nil {
+		mounted := slices.ContainsFunc(deployed, func(s *api.Service) bool { return sees(s, r.Loss) })
+		if !inProject(old) || !pruned || mounted || !slices.Equal(environment(old), environment(next)) {
 			risks[i].Limit(Warn)
 		}
 	}
 	return risks
 }
 
+func environment(s *api.Service) []string {
+	return slices.Sorted(slices.Values(s.Spec.TaskTemplate.ContainerSpec.Env))
+}
+
 func ofService(v ClaimView, old, next *api.Service, beside func(other *api.Service) Action) []Risk {
 	risks := overwritten(v, old, next)
 	switch {
 	case old == nil:
-		risks = slices.Concat(risks, leftByRemoval(v, next), secondWriters(v, nil, next, beside))
+		risks = slices.Concat(risks, leftBehind(v, Removed(v, next.Spec.Name), next, Report),
+			secondWriters(v, nil, next, beside))
 	case !sameMountPoints(&old.Spec, &next.Spec):
 		risks = slices.Concat(risks, detached(v, old, next), secondWriters(v, old, next, beside))
 	}

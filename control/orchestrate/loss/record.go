@@ -2,6 +2,7 @@ package loss
 
 import (
 	"errors"
+	"path"
 	"slices"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -26,6 +27,8 @@ func Record(v View, s *api.Service, losses []api.Loss, confirmed string) {
 	}
 	s.Losses = recorded[max(len(recorded)-recordedMax, 0):]
 
+	s.FormerlyWritable = formerlyWritable(v.ServiceByName(s.Spec.Name), s)
+
 	var archives []string
 	for _, ref := range api.FileRefs(s.Spec.TaskTemplate.ContainerSpec) {
 		target := ref.ArchiveTarget()
@@ -38,6 +41,20 @@ func Record(v View, s *api.Service, losses []api.Loss, confirmed string) {
 		}
 	}
 	s.ConfirmedArchives = archives
+}
+
+// formerlyWritable returns the sources that next mounts read-only, but could write to earlier. old may be nil.
+func formerlyWritable(old, next *api.Service) (sources []string) {
+	for _, m := range api.Mounts(&next.Spec) {
+		source := path.Clean(m.Source)
+		if m.ReadOnly && old != nil && slices.ContainsFunc(targets(old), func(target string) bool {
+			was := storageAt(old, target)
+			return was.Source == source && was.everWritable()
+		}) {
+			sources = append(sources, source)
+		}
+	}
+	return sources
 }
 
 // Lasting returns the recorded losses of a service that still apply.

@@ -105,6 +105,11 @@ func (s storage) slots() int {
 
 func (s storage) writable() bool { return s.Source != "" && !s.ReadOnly }
 
+// everWritable reports whether the service can write to the storage, or could before its mount became read-only.
+func (s storage) everWritable() bool {
+	return s.writable() || slices.Contains(s.service.FormerlyWritable, s.Source)
+}
+
 // isDataMount reports whether a path is the target of a writable mount that receives no upload.
 func (s storage) isDataMount(target string) bool {
 	return s.Target == target && s.writable() && !slices.Contains(archiveTargets(&s.service.Spec), target)
@@ -134,13 +139,18 @@ func sees(s *api.Service, l api.Loss) bool {
 			slots = append(slots, slot)
 		}
 	}
-	return slices.ContainsFunc(targets(s), func(target string) bool {
-		at := storageAt(s, target)
-		return at.Source != "" && slices.ContainsFunc(slots, func(slot int) bool {
-			rest, inside := below(at.location(slot), lost)
-			return inside && storageAt(s, path.Join(target, rest)).location(slot) == lost
-		})
-	})
+	return slices.ContainsFunc(slots, func(slot int) bool { return len(pathsTo(s, lost, slot)) > 0 })
+}
+
+// pathsTo returns the paths at which a slot's container sees a location.
+func pathsTo(s *api.Service, location string, slot int) (paths []string) {
+	for _, target := range targets(s) {
+		rest, inside := below(storageAt(s, target).location(slot), location)
+		if name := path.Join(target, rest); inside && storageAt(s, name).location(slot) == location {
+			paths = append(paths, name)
+		}
+	}
+	return paths
 }
 
 var numbers = regexp.MustCompile(`\d+`)

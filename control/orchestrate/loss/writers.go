@@ -2,6 +2,7 @@ package loss
 
 import (
 	"fmt"
+	"path"
 	"slices"
 
 	"shoal/control/api"
@@ -23,7 +24,7 @@ func secondWriters(v View, old, next *api.Service, beside func(other *api.Servic
 			continue
 		}
 		action := beside(other)
-		if !sameTarget { // a backup or a web server usually mounts the data elsewhere
+		if !sameTarget && !runsSameProgram(other, next) { // a backup or a web server usually mounts the data elsewhere
 			action = min(action, Warn)
 		}
 		ifEmpty := Ignore
@@ -42,13 +43,16 @@ func secondWriters(v View, old, next *api.Service, beside func(other *api.Servic
 
 // Sharers returns the api.WriterName of each service that writes to the same storage as another of the services.
 func Sharers(services []*api.Service) (names []string) {
-	first := map[string]string{}
+	owners := map[string][]string{}
 	for _, s := range services {
 		for location := range writtenBy(s) {
-			if other, shared := first[location]; shared {
-				names = append(names, other, api.WriterName(s.Spec.Name))
-			} else {
-				first[location] = api.WriterName(s.Spec.Name)
+			owners[location] = append(owners[location], api.WriterName(s.Spec.Name))
+		}
+	}
+	for location, own := range owners {
+		for dir := location; dir != "." && dir != "/"; dir = path.Dir(dir) {
+			if slices.ContainsFunc(owners[dir], func(name string) bool { return name != own[0] }) {
+				names = slices.Concat(names, own, owners[dir])
 			}
 		}
 	}
@@ -69,11 +73,14 @@ func writtenBy(s *api.Service) map[string]string {
 	return written
 }
 
-// sharedWith returns a writable storage of a service that is also in a result of writtenBy, or the zero value.
+// sharedWith returns a writable storage of a service that overlaps a result of writtenBy, or the zero value.
 func sharedWith(written map[string]string, s *api.Service) (shared storage, sameTarget bool) {
 	for _, target := range targets(s) {
-		if at := storageAt(s, target); at.writable() && written[at.location(1)] != "" && !sameTarget {
-			shared, sameTarget = at, written[at.location(1)] == target
+		at := storageAt(s, target)
+		for location, ownTarget := range written {
+			if at.writable() && !sameTarget && api.PathsOverlap(location, at.location(1)) {
+				shared, sameTarget = at, ownTarget == target
+			}
 		}
 	}
 	return shared, sameTarget
