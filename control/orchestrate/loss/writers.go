@@ -31,8 +31,9 @@ func secondWriters(v View, old, next *api.Service, beside func(other *api.Servic
 		if shared.isDataMount(shared.Target) && shared.inUse(v) {
 			ifEmpty = action
 		}
-		risks = append(risks, Risk{Service: next.Spec.Name, Probes: shared.probes(v), IfWritten: action, IfEmpty: ifEmpty,
-			IfUnknown: action, Loss: api.Loss{Kind: api.LossSecondWriter, Name: api.WriterName(other.Spec.Name),
+		risks = append(risks, Risk{Service: next.Spec.Name, Probes: shared.probes(v), IfWritten: action,
+			IfUnknown: action, IfEmpty: ifEmpty,
+			Loss: api.Loss{Kind: api.LossSecondWriter, Name: api.WriterName(other.Spec.Name),
 				Message: fmt.Sprintf("services %s and %s both write to %s, which can corrupt a database",
 					other.Spec.Name, next.Spec.Name, describe(shared.location(1))),
 				Advice: fmt.Sprintf("deploy with --prune if %s was renamed, or add :ro to one of the mounts",

@@ -28,11 +28,18 @@ import (
 )
 
 // The images of the workload. Their registry is a closed local port. VolumeImage declares ImageVolume as a VOLUME.
-const PlainImage, VolumeImage, ImageVolume = "127.0.0.1:1/plain:1", "127.0.0.1:1/volume:1", "/var/db"
+const (
+	PlainImage  = "127.0.0.1:1/plain:1"
+	VolumeImage = "127.0.0.1:1/volume:1"
+	ImageVolume = "/var/db"
+)
 
 // ClientDir contains the checkouts. Cluster.Deploy must present it to the nodes as ServerDir, because real nodes cannot
 // see a client's files. Both directories are in Cluster.Dir, and their names have the same length.
-const ClientDir, ServerDir = "/laptop/", "/server/"
+const (
+	ClientDir = "/laptop/"
+	ServerDir = "/server/"
+)
 
 // Deployment is one run of stack deploy.
 type Deployment struct {
