@@ -99,6 +99,14 @@ var additions = withKinds(map[string]addition{
 
 	"node.Volumes.FailedOver": {labels.StandbyCopyVersion, "standby copies"},
 
+	"node.Standbys.Round":          {StandbyRoundVersion, "numbered rounds of standby copies"},
+	"node.Standbys.FirstRound":     {StandbyRoundVersion, "numbered rounds of standby copies"},
+	"node.Standbys.FetchingImages": {StandbyRoundVersion, "reports of the images of standby copies"},
+	"node.Standbys.ImageError":     {StandbyRoundVersion, "reports of the images of standby copies"},
+	"volumestandby.Round":          {StandbyRoundVersion, "numbered rounds of standby copies"},
+	"volumestandby.Rate":           {StandbyRoundVersion, "rate limits of standby copies"},
+	"volumestandby.AcceptShrink":   {StandbyRoundVersion, "standby copies of shrinking volumes"},
+
 	"node.ContainerFailures": {ContainerFailureVersion, "reports of failing containers"},
 
 	"service.ImageDigests":         {ImageDigestVersion, "pinned image tags"},

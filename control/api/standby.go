@@ -9,6 +9,9 @@ import (
 // KindVolumeStandby is the kind of VolumeStandby.
 const KindVolumeStandby Kind = "volumestandby"
 
+// StandbyRoundVersion is the protocol version since which rounds are numbered, and generations share their files.
+const StandbyRoundVersion = 7
+
 // VolumeStandby tells a node to keep a crash-consistent copy of local volumes, and to update it in rounds.
 //
 // From, To and Volumes never change. A different source, target or group of volumes requires a new VolumeStandby, so a
@@ -33,6 +36,12 @@ type VolumeStandby struct {
 	Images []MoveImage `json:",omitempty"`
 	// Interval is the time between the starts of two rounds. PauseLimit limits the pause of the containers in a round.
 	Interval, PauseLimit time.Duration
+	// Rate limits the transfer of a round to another node, in bytes per second. Zero is no limit.
+	Rate int64 `json:",omitempty"`
+	// AcceptShrink lets rounds continue after the volumes were emptied or have lost most of their data.
+	AcceptShrink bool `json:",omitempty"`
+	// Round is the StandbyReport.Round that the managers have seen last. It tells the source whether it is outdated.
+	Round uint64 `json:",omitempty"`
 	// Requested counts the operators' requests for an immediate round.
 	Requested uint64 `json:",omitempty"`
 	// Stopped is the reason why no more rounds run. The target keeps the copy.
@@ -64,6 +73,14 @@ type StandbyReport struct {
 	// Paused is the length of the pause in that round, and Size is the disk space of one generation in bytes.
 	Paused time.Duration `json:",omitempty"`
 	Size   int64         `json:",omitempty"`
+	// Round and FirstRound are the numbers of the newest and the first round that stored data in the copy, or zero
+	// before StandbyRoundVersion. The source records each number with its volumes, so volumes with a number below Round
+	// are older than the copy. Numbers are only comparable for the same volume on the same node.
+	Round      uint64 `json:",omitempty"`
+	FirstRound uint64 `json:",omitempty"`
+	// FetchingImages is set while the target fetches VolumeStandby.Images. ImageError is set if the last fetch failed.
+	FetchingImages bool   `json:",omitempty"`
+	ImageError     string `json:",omitempty"`
 	// Requested is the value of VolumeStandby.Requested at the start of the last round that has ended.
 	Requested uint64 `json:",omitempty"`
 	// Failure and Error are set if that round failed.
@@ -82,8 +99,11 @@ const (
 	StandbyNoSpace StandbyFailure = "space"
 	// StandbyNoSourceSpace means the same for the source, so another target would not help.
 	StandbyNoSourceSpace StandbyFailure = "source-space"
-	// StandbySourceReplaced means that a source volume was emptied or re-created after the last round.
+	// StandbySourceReplaced means that a source volume was emptied or re-created after the last round, or that the
+	// volumes have lost most of their data. The copy keeps the earlier data.
 	StandbySourceReplaced StandbyFailure = "replaced"
+	// StandbySourceOlder means that a source volume is older than the copy, as after the restore of a disk image.
+	StandbySourceOlder StandbyFailure = "older"
 	// StandbyDamaged means that the copy is unusable. Its Time is zero, but its files may be the only remaining data.
 	StandbyDamaged StandbyFailure = "damaged"
 	// StandbyFailed is any other error.

@@ -111,9 +111,12 @@ func checkNode(r *api.NodeReport) (dataPath netip.Addr, err error) {
 // cutStandbys omits invalid and surplus copies, and shortens errors. A damaged file must not take its node down.
 func cutStandbys(reports []api.StandbyReport) (kept []api.StandbyReport) {
 	invalid := func(name string) bool { return len(name) > nameMax || !plainName.MatchString(name) }
+	cut := func(text string) string {
+		return validate.SanitizeMessage(strings.ToValidUTF8(text[:min(len(text), standbyErrorMax)], ""))
+	}
 	room := api.MaxStandbys
 	for _, r := range reports {
-		r.Error = validate.SanitizeMessage(strings.ToValidUTF8(r.Error[:min(len(r.Error), standbyErrorMax)], ""))
+		r.Error, r.ImageError = cut(r.Error), cut(r.ImageError)
 		if len(r.Volumes) == 0 || len(r.Volumes) > room || !isSet(r.Volumes) || r.Size < 0 || r.Size > resourceMax ||
 			slices.ContainsFunc(r.Volumes, invalid) || invalid(r.ID) || invalid(r.From) ||
 			len(r.Failure) > nameMax || validate.Reported("standby copy", r) != nil {

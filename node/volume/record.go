@@ -36,6 +36,8 @@ type record struct {
 	Received bool `json:",omitempty"`
 	// Failover is the ID of the move that has created the volume from a standby copy.
 	Failover string `json:",omitempty"`
+	// StandbyRound is the number of the last round that sent the volume's data to a standby copy.
+	StandbyRound uint64 `json:",omitempty"`
 	// Filesystem is the type of the file system that stores the directory of a volume with the option o=bind.
 	Filesystem string `json:",omitempty"`
 

@@ -49,3 +49,24 @@ func (s *Store) OpenSettled(ctx context.Context, name string) (source Source, er
 	}
 	return source, err
 }
+
+// StandbyRound returns the number of the last round that sent a volume's data to a standby copy, or 0. A copy with a
+// higher number has newer data than the volume.
+func (s *Store) StandbyRound(name string) uint64 {
+	if r := s.record(name); r != nil {
+		return r.StandbyRound
+	}
+	return 0
+}
+
+// RecordStandbyRound raises the result of StandbyRound. The number is stored with the volume, so that restoring an
+// older disk also restores an older number.
+func (s *Store) RecordStandbyRound(ctx context.Context, name string, round uint64) error {
+	return s.withRecord(ctx, name, func(r *record) error {
+		if r == nil {
+			return noSuchVolume(name)
+		}
+		_, err := s.change(r, func(r *record) { r.StandbyRound = max(r.StandbyRound, round) })
+		return err
+	})
+}
