@@ -6,11 +6,15 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"regexp"
 	"slices"
 	"strconv"
 	"time"
 
 	"shoal/control/api"
+	"shoal/control/api/problem"
+	"shoal/control/api/routes"
+	"shoal/control/overview"
 	"shoal/test/framework/lab"
 )
 
@@ -22,29 +26,34 @@ func (c *cluster) keepStandbys(ctx context.Context) error {
 	return c.run(ctx, "volume default-standby 15m")
 }
 
-// loseDatabase destroys the database's node with its disk, fails over, and adds the machine again. The node is the
-// worker that has no standalone container.
-func (c *cluster) loseDatabase(ctx context.Context) error {
-	if c.runsRelease() {
-		return nil
-	}
-	h := c.Lab.Hosts()[Hosts-1]
+// isolateDatabase moves the database to the worker that has no standalone container, and requests a standby copy. It
+// returns that worker, and the volumes of all databases on it.
+func (c *cluster) isolateDatabase(ctx context.Context) (h lab.Host, volumes []string, err error) {
+	h, volumes = c.Lab.Hosts()[Hosts-1], []string{"soak_data"}
 	from, err := c.databaseHost(ctx)
 	if err == nil && from != h {
 		err = c.run(ctx, "volume move soak_data "+h.Name)
 	}
-	old, nodeErr := c.query(ctx, "node inspect --format {{.ID}} "+h.Name)
 	projectHosts, projectErr := c.projectHosts(ctx)
-	err = errors.Join(err, nodeErr, projectErr, c.keepStandbys(ctx), c.run(ctx, "service update --detach "+
-		"--label-add shoal.volume.standby=10m --label-add shoal.volume.pause=5s soak_db"))
-	if err != nil {
-		return err
-	}
-	volumes := []string{"soak_data"}
 	if slices.Contains(projectHosts, h.Name) {
 		volumes = append(volumes, "project_dir-data")
 	}
-	if err := c.destroyAndFailOver(ctx, h, volumes); err != nil {
+	return h, volumes, errors.Join(err, projectErr, c.keepStandbys(ctx), c.run(ctx, "service update --detach "+
+		"--label-add shoal.volume.standby=10m --label-add shoal.volume.pause=5s soak_db"))
+}
+
+// loseDatabase destroys the database's node with its disk, fails over, and adds the machine again.
+func (c *cluster) loseDatabase(ctx context.Context) error {
+	if c.runsRelease() {
+		return nil
+	}
+	h, volumes, err := c.isolateDatabase(ctx)
+	old, nodeErr := c.query(ctx, "node inspect --format {{.ID}} "+h.Name)
+	if err := errors.Join(err, nodeErr); err != nil {
+		return err
+	}
+	failOver := func() error { return c.forVolumes(ctx, "volume failover --yes ", volumes) }
+	if err := c.destroyAndFailOver(ctx, h, volumes, "", failOver); err != nil {
 		return err
 	}
 	if err := errors.Join(c.Lab.Plug(ctx, h), c.Lab.StartDaemon(ctx, h)); err != nil {
@@ -52,6 +61,56 @@ func (c *cluster) loseDatabase(ctx context.Context) error {
 	}
 	return errors.Join(c.joinAsWorker(ctx, h), c.run(ctx, "node rm --force "+old[0]),
 		c.forVolumes(ctx, "volume sync ", volumes)) // the data must be protected again
+}
+
+// oldDatabaseReturns restores an image of the database's node that is older than the standby copy, and follows the
+// advice of netctl status.
+func (c *cluster) oldDatabaseReturns(ctx context.Context) error {
+	if c.runsRelease() {
+		return nil
+	}
+	h, volumes, err := c.isolateDatabase(ctx)
+	if err != nil {
+		return err
+	}
+	image := c.path("disk.img")
+	write := func(ctx context.Context) error { return c.accessDatabase(ctx, 0, true) }
+	err = errors.Join(c.forVolumes(ctx, "volume sync ", volumes), c.Lab.SaveDisk(ctx, h, image),
+		c.await(ctx, "a write that the image lacks", write))
+	if err != nil {
+		return err
+	}
+	err = c.destroyAndFailOver(ctx, h, volumes, image, func() error {
+		if err := errors.Join(c.Lab.Plug(ctx, h), c.Lab.StartDaemon(ctx, h), c.Lab.Ready(ctx)); err != nil {
+			return err
+		}
+		return c.await(ctx, "the failovers that status offers", c.followFailoverAdvice)
+	})
+	if err := errors.Join(err, os.Remove(image)); err != nil {
+		return err
+	}
+	return c.forVolumes(ctx, "volume sync ", volumes)
+}
+
+var failoverAdvice = regexp.MustCompile(`netctl volume failover((?: --\w+ \S+)* [\w-]+)`)
+
+// followFailoverAdvice runs the failovers that status offers for errors. It returns an error until the database has
+// left its node, and status offers no more.
+func (c *cluster) followFailoverAdvice(ctx context.Context) error {
+	var status overview.Overview
+	if err := c.manager().Call(ctx, http.MethodGet, routes.Overview.Path(), nil, &status); err != nil {
+		return err
+	}
+	for _, p := range status.Problems {
+		if advice := failoverAdvice.FindStringSubmatch(p.Advice); advice != nil && p.Severity == problem.Error {
+			return errors.Join(errors.New(p.Title), c.run(ctx, "volume failover --yes"+advice[1]))
+		}
+	}
+	h, err := c.databaseHost(ctx)
+	if h.Index == Hosts {
+		return fmt.Errorf("the database is still on %s, and status shows %+v", h.Name, status.Problems)
+	}
+	return err
 }
 
 // forVolumes repeats a command for each volume until it succeeds, because the managers need time to notice a change.
@@ -63,8 +122,11 @@ func (c *cluster) forVolumes(ctx context.Context, command string, volumes []stri
 	return err
 }
 
-// destroyAndFailOver copies the volumes while the clients write, and checks the database after the failover.
-func (c *cluster) destroyAndFailOver(ctx context.Context, h lab.Host, volumes []string) error {
+// destroyAndFailOver copies the volumes while the clients write, replaces the host's disk with an image or with an
+// empty disk, and checks the database after the failover.
+func (c *cluster) destroyAndFailOver(
+	ctx context.Context, h lab.Host, volumes []string, image string, failOver func() error,
+) error {
 	journal, err := os.ReadFile(c.path("journal/register"))
 	if err := errors.Join(err, c.forVolumes(ctx, "volume sync ", volumes)); err != nil {
 		return err
@@ -72,13 +134,13 @@ func (c *cluster) destroyAndFailOver(ctx context.Context, h lab.Host, volumes []
 	c.databaseUse.Lock() // a write after the failover would hide what the copy contains
 	defer c.databaseUse.Unlock()
 	// The database may now start without the writes that followed the request for the copy.
-	err = errors.Join(c.cutPower(ctx, h), c.Lab.ReplaceDisk(ctx, h, ""),
+	err = errors.Join(c.cutPower(ctx, h), c.Lab.ReplaceDisk(ctx, h, image),
 		os.WriteFile(c.path("journal/register"), journal, 0o644))
 	if err != nil {
 		return err
 	}
 	shown, err := c.standbyTime(ctx)
-	if err := errors.Join(err, c.forVolumes(ctx, "volume failover --yes ", volumes)); err != nil {
+	if err := errors.Join(err, failOver()); err != nil {
 		return err
 	}
 	var value uint64

@@ -48,6 +48,7 @@ var operations = map[string]operation{
 	"empty-disk":       {run: (*cluster).emptyDiskReturns, movesAddress: true, losesHosts: true, restarts: true},
 	"old-disk":         {run: (*cluster).oldDiskReturns, movesAddress: true, losesHosts: true, restarts: true},
 	"lose-database":    {run: (*cluster).loseDatabase, movesAddress: true, losesHosts: true, restarts: true},
+	"old-database":     {run: (*cluster).oldDatabaseReturns, movesAddress: true, losesHosts: true, restarts: true},
 	"clone":            {run: (*cluster).cloneStarts},
 	"toggle-tunnel":    {run: (*cluster).toggleTunnel, movesAddress: true, removesHost: true, restarts: true},
 	"rotate-node-ca":   {run: commands("swarm ca --rotate --quiet"), overlaps: true},
