@@ -44,7 +44,7 @@ func TestEditsLoseNoData(t *testing.T) {
 	first := seed(t)
 	t.Logf("SHOAL_SIM_SEED=%d", first)
 	search := edits.Search{Clusters: cap(subnets), Stacks: 6,
-		WithCluster: func(use func(*edits.Cluster) error) error { return withEditsCluster(t, dir, use) }}
+		WithCluster: func(use func(*edits.Cluster) error) error { return withEditsCluster(t, dir, false, use) }}
 	done, fixed := 0, edits.Parse(t, lostNodeSteps)
 	search.Run(t, func() (batch [][]soak.Step) {
 		if fixed != nil {
@@ -64,7 +64,7 @@ func TestEditsLoseNoData(t *testing.T) {
 }
 
 // withEditsCluster runs a cluster on its own tmpfs, whose removal also removes the nodes' mounts of volume subpaths.
-func withEditsCluster(t *testing.T, parent string, use func(*edits.Cluster) error) (err error) {
+func withEditsCluster(t *testing.T, parent string, disks bool, use func(*edits.Cluster) error) (err error) {
 	dir, err := os.MkdirTemp(parent, "")
 	if err == nil {
 		err = syscall.Mount("tmpfs", dir, "tmpfs", 0, "")
@@ -77,6 +77,13 @@ func withEditsCluster(t *testing.T, parent string, use func(*edits.Cluster) erro
 		subnets <- base
 		err = errors.Join(err, syscall.Unmount(dir, syscall.MNT_DETACH))
 	}()
+	if disks {
+		for _, name := range []string{"m1", "w1", "w2"} {
+			if err := insertDisk(t.Context(), filepath.Join(dir, name, "state"), ""); err != nil {
+				return err
+			}
+		}
+	}
 	c, err := NewCluster(t.Context(), Config{
 		Managers: 1, Workers: 2, Dir: dir, Base: base, Election: time.Second, Heartbeat: 2 * time.Second,
 		GossipScale: 3, Unwatched: true, Fail: t.Errorf, Logger: slog.New(slog.DiscardHandler),
@@ -97,7 +104,12 @@ func withEditsCluster(t *testing.T, parent string, use func(*edits.Cluster) erro
 		Start:    func(_ context.Context, host int) error { return c.hosts[host].Start() },
 	}
 	for _, h := range c.hosts {
-		cluster.Hosts = append(cluster.Hosts, h.api())
+		host := h.api()
+		host.State, host.Address = h.stateDir(), h.addr
+		cluster.Hosts = append(cluster.Hosts, host)
+	}
+	if disks {
+		cluster.Machines = fakeMachines{c}
 	}
 	if err := errors.Join(err, cluster.Prepare(t.Context())); err != nil {
 		return err

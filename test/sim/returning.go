@@ -105,11 +105,14 @@ func oldDiskReturns(ctx context.Context, s *Script) (func(context.Context) error
 
 // clone returns a machine with a copy of a host's disk, and with an address that no host has. It is not one of the
 // cluster's hosts.
-func (c *Cluster) clone(original *Host) (*Host, error) {
+func (c *Cluster) clone(original *Host) (*Host, error) { return c.cloneWith(original.copyDisk) }
+
+// cloneWith is like clone, but calls fill to create the state directory.
+func (c *Cluster) cloneWith(fill func(stateDir string) error) (*Host, error) {
 	h := &Host{c: c, name: "clone", addr: c.hosts[len(c.hosts)-1].addr.Next(), dir: filepath.Join(c.cfg.Dir, "clone"),
 		machine: newMachine()}
 	h.machine.applied = func(_, _ lb.Desired) {}
-	if err := original.copyDisk(h.stateDir()); err != nil {
+	if err := fill(h.stateDir()); err != nil {
 		return nil, err
 	}
 	// A real machine follows the address of its interface, which a simulated machine does not have.

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
@@ -27,8 +28,10 @@ type Underlay struct {
 	loss    float64
 	// streamLoss is the share of writes to streams that arrive only after retransmitTime.
 	streamLoss float64
-	rng        *rand.Rand
-	flushes    sync.WaitGroup
+	// delays contains the time that the packets of a host need in each direction.
+	delays  map[netip.Addr]time.Duration
+	rng     *rand.Rand
+	flushes sync.WaitGroup
 }
 
 // stalledBytes is what a stream takes while nobody hears it: beyond it the
@@ -42,6 +45,7 @@ func NewUnderlay(rng *rand.Rand) *Underlay {
 	return &Underlay{
 		side: map[netip.Addr]int{}, off: map[netip.Addr]bool{}, conns: map[*stream]struct{}{},
 		cut: map[[2]netip.Addr]bool{}, changed: make(chan struct{}), rng: rng,
+		delays: map[netip.Addr]time.Duration{},
 	}
 }
 
@@ -97,6 +101,22 @@ func (u *Underlay) SetLoss(share float64) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.loss = share
+}
+
+// SetDelay delays the packets from and to a host. A write to a stream may arrive together with an earlier write.
+func (u *Underlay) SetDelay(host netip.Addr, delay time.Duration) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.delays[host] = delay
+}
+
+func (u *Underlay) delay(a, b netip.Addr) time.Duration {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if a == b {
+		return 0
+	}
+	return u.delays[a] + u.delays[b]
 }
 
 // retransmitTime is the least that a lost segment costs a stream on Linux.
@@ -169,6 +189,12 @@ func (s sockets) Dial(ctx context.Context, network, addr string) (net.Conn, erro
 			return nil, fmt.Errorf("dial %s from %s: %w: %w", addr, s.own, errUnreachable, ctx.Err())
 		}
 	}
+	if delay := s.delay(s.own, to.Addr()); delay > 0 {
+		select { // the handshake takes a round trip
+		case <-time.After(2 * delay):
+		case <-ctx.Done():
+		}
+	}
 	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: s.own.AsSlice()}}
 	conn, err := d.DialContext(ctx, network, addr)
 	if err != nil {
@@ -223,7 +249,9 @@ type stream struct {
 func (s *stream) Write(b []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.pending) == 0 && s.u.losesSegment() {
+	if delay := s.u.delay(s.own, s.peer); len(s.pending) == 0 && delay > 0 {
+		time.AfterFunc(delay, s.flush)
+	} else if len(s.pending) == 0 && s.u.losesSegment() {
 		time.AfterFunc(retransmitTime, s.flush)
 	} else if len(s.pending) == 0 && s.u.Reachable(s.own, s.peer) {
 		return s.Conn.Write(b)
@@ -252,6 +280,9 @@ func (s *stream) Close() error {
 	s.u.mu.Lock()
 	delete(s.u.conns, s)
 	s.u.mu.Unlock()
+	if s.u.delay(s.own, s.peer) > 0 {
+		s.flush() // the kernel still delivers what was written
+	}
 	return s.Conn.Close()
 }
 
@@ -272,7 +303,13 @@ type packets struct {
 
 // WriteTo sends or loses a packet.
 func (p packets) WriteTo(b []byte, to net.Addr) (int, error) {
-	if p.u.loses(p.own, to.(*net.UDPAddr).AddrPort().Addr().Unmap()) {
+	peer := to.(*net.UDPAddr).AddrPort().Addr().Unmap()
+	if p.u.loses(p.own, peer) {
+		return len(b), nil
+	}
+	if delay := p.u.delay(p.own, peer); delay > 0 {
+		packet := slices.Clone(b)
+		time.AfterFunc(delay, func() { p.PacketConn.WriteTo(packet, to) }) //nolint:errcheck // The packet is lost.
 		return len(b), nil
 	}
 	return p.PacketConn.WriteTo(b, to)

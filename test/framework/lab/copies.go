@@ -32,14 +32,26 @@ func (l *Lab) ReplaceDisk(ctx context.Context, h Host, file string) error {
 }
 
 // WithClone starts a machine with a copy of a host's disk and another address, calls use, and removes the machine.
-func (l *Lab) WithClone(ctx context.Context, original Host, use func(clone Host) error) (err error) {
+func (l *Lab) WithClone(ctx context.Context, original Host, use func(clone Host) error) error {
+	return l.withClone(ctx, original, func(image string) error { return l.SaveDisk(ctx, original, image) }, use)
+}
+
+// WithOldClone is like WithClone, but the machine has a disk that SaveDisk has saved earlier.
+func (l *Lab) WithOldClone(ctx context.Context, original Host, file string, use func(clone Host) error) error {
+	copyDisk := func(image string) error { return run(ctx, "cp", "--sparse=always", file, image) }
+	return l.withClone(ctx, original, copyDisk, use)
+}
+
+func (l *Lab) withClone(
+	ctx context.Context, original Host, copyDisk func(image string) error, use func(clone Host) error,
+) (err error) {
 	dir, number := filepath.Join(l.cfg.Dir, "clone"), l.cfg.Hosts+1
 	h := Host{
 		Index: number, Name: "clone", Namespace: l.cfg.Prefix + "-clone", Address: l.address(number),
 		Address6: l.address6(number), NAT: Public, program: l.cfg.Upgraded[original.Name],
 		Dir: dir, State: filepath.Join(dir, "disk"), Socket: filepath.Join(dir, "shoal.sock"),
 	}
-	if err := errors.Join(os.Mkdir(dir, 0o755), l.SaveDisk(ctx, original, h.image())); err != nil {
+	if err := errors.Join(os.Mkdir(dir, 0o755), copyDisk(h.image())); err != nil {
 		return fmt.Errorf("clone %s: %w", original.Name, err)
 	}
 	defer func() {

@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,7 +21,7 @@ import (
 var Disks = []string{"xfs", "ext4"}
 
 const (
-	// diskSize is the size of a host's sparse image in bytes.
+	// diskSize is the default size of a host's sparse image in bytes.
 	diskSize = 1 << 30
 	// shutdownCall is the ioctl that stops XFS and ext4 at once. With noLogFlush the journal on the disk stays as it
 	// is.
@@ -73,7 +74,7 @@ func (l *Lab) makeDisk(ctx context.Context, h Host) error {
 	if err != nil {
 		return fmt.Errorf("disk of %s: %w", h.Name, err)
 	}
-	if err := errors.Join(f.Truncate(diskSize), f.Close()); err != nil {
+	if err := errors.Join(f.Truncate(cmp.Or(l.cfg.DiskSize, diskSize)), f.Close()); err != nil {
 		return fmt.Errorf("disk of %s: %w", h.Name, err)
 	}
 	return run(ctx, "mkfs."+l.cfg.Disk, "-q", h.image())

@@ -52,6 +52,8 @@ type Config struct {
 	// Disk gives each host its own disk for its state, with this file system, one of Disks. PowerCut then loses
 	// unsynced data.
 	Disk string
+	// DiskSize is the size of that disk in bytes. The default is 1 GiB.
+	DiskSize int64
 	// Shoald is the path of the daemon's program. If it is empty, the lab has no daemons.
 	Shoald string
 	// Dockerd is a directory with dockerd and docker-proxy. If it is set, the hosts run dockerd instead of shoald, on

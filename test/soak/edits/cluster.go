@@ -62,6 +62,8 @@ type Cluster struct {
 	Uninstall func(ctx context.Context, destination string) (string, error)
 	// PowerCut and Start receive an index of Hosts.
 	PowerCut, Start func(ctx context.Context, host int) error
+	// Machines is nil unless the hosts have their own disks.
+	Machines Machines
 }
 
 // Prepare loads the images, demotes the workers, and makes project mode the default. It also disables the notice about
@@ -81,12 +83,8 @@ func (c *Cluster) Prepare(ctx context.Context) (err error) {
 		err = errors.Join(err, await(ctx, func() error { return setRole(ctx, c.Hosts[0], h, swarm.NodeRoleWorker) }))
 	}
 	return errors.Join(err, await(ctx, func() error {
-		var nodes []api.NodePaths
-		if err := c.post(ctx, routes.PathCheck.Path(), []string{c.Dir}, &nodes); err != nil {
+		if err := c.queryNodes(ctx); err != nil {
 			return err
-		}
-		if slices.ContainsFunc(nodes, func(n api.NodePaths) bool { return n.Error != "" }) {
-			return fmt.Errorf("the manager cannot query all nodes: %+v", nodes)
 		}
 		var s swarm.Swarm
 		if err := c.get(ctx, "/swarm", &s); err != nil {
@@ -95,6 +93,18 @@ func (c *Cluster) Prepare(ctx context.Context) (err error) {
 		s.Spec.Labels = map[string]string{labels.DefaultProject: "true", labels.DefaultStandby: "off"}
 		return c.post(ctx, fmt.Sprint("/swarm/update?version=", s.Version.Index), s.Spec, nil)
 	}))
+}
+
+// queryNodes returns an error unless all nodes respond to a request of the manager.
+func (c *Cluster) queryNodes(ctx context.Context) error {
+	var nodes []api.NodePaths
+	if err := c.post(ctx, routes.PathCheck.Path(), []string{c.Dir}, &nodes); err != nil {
+		return err
+	}
+	if slices.ContainsFunc(nodes, func(n api.NodePaths) bool { return n.Error != "" }) {
+		return fmt.Errorf("the manager cannot query all nodes: %+v", nodes)
+	}
+	return nil
 }
 
 func (c *Cluster) get(ctx context.Context, path string, response any) error {
@@ -109,7 +119,8 @@ func (c *Cluster) post(ctx context.Context, path string, body, response any) err
 func await(ctx context.Context, check func() error) error {
 	limit := time.Now().Add(*timeout)
 	for pause := 50 * time.Millisecond; ; pause = min(2*pause, time.Second) {
-		if err := check(); err == nil || time.Now().After(limit) || ctx.Err() != nil {
+		err := check()
+		if err == nil || errors.Is(err, errFinished) || time.Now().After(limit) || ctx.Err() != nil {
 			return err
 		}
 		time.Sleep(pause)

@@ -17,12 +17,15 @@ import (
 
 	"shoal/test/framework/lab"
 	"shoal/test/framework/labtest"
+	"shoal/test/framework/need"
 	"shoal/test/soak"
 )
 
 var (
-	seed     = flag.Uint64("edits.seed", 0, "seed of the sequences (default: a random seed)")
-	duration = flag.Duration("edits.time", 2*time.Minute, "time after which no further batch of sequences begins")
+	seed      = flag.Uint64("edits.seed", 0, "seed of the sequences (default: a random seed)")
+	duration  = flag.Duration("edits.time", 2*time.Minute, "time after which no further batch of sequences begins")
+	release   = flag.Int("edits.release", 0, "number of the release whose disks to test (default: the current build)")
+	labNumber = flag.Int("edits.lab", 0, "number that selects the lab's directory and subnet, for concurrent runs")
 )
 
 func TestMain(m *testing.M) {
@@ -34,14 +37,53 @@ func TestMain(m *testing.M) {
 func TestLabEditsLoseNoData(t *testing.T) {
 	const lastWithoutProjects, batchSize = 5, 12
 	netctl, oldNetctl := labtest.Program(t, "netctl"), labtest.Releases[lastWithoutProjects-1].Program(t, "netctl")
+	ReplaceSSH(t)
+	search := labSearch(t, lab.Config{}, netctl, oldNetctl)
+	random, end, changeNodes := seededRandom(t), time.Now().Add(*duration), true
+	search.Run(t, func() (batch [][]soak.Step) {
+		changeNodes = !changeNodes
+		for time.Now().Before(end) && (len(batch) == 0 || !changeNodes && len(batch) < batchSize) {
+			batch = append(batch, Generate(random.Uint64(), changeNodes))
+		}
+		return batch
+	})
+}
+
+// TestLabDisksKeepTheNewestData runs the sequences with old, cloned and full disks on real daemons.
+func TestLabDisksKeepTheNewestData(t *testing.T) {
+	need.Feature(t, "ext4", lab.HaveDisk("ext4"))
+	config, netctl := lab.Config{Disk: "ext4", DiskSize: DiskSize}, labtest.Program(t, "netctl")
+	if *release > 0 {
+		old := labtest.Releases[*release-1]
+		config.Shoald, netctl = old.Daemon(t), old.Program(t, "netctl")
+	}
+	search := labSearch(t, config, netctl, "")
+	random, end := seededRandom(t), time.Now().Add(*duration)
+	search.Run(t, func() [][]soak.Step {
+		if time.Now().After(end) {
+			return nil
+		}
+		return [][]soak.Step{GenerateDisks(random.Uint64())}
+	})
+}
+
+func seededRandom(t *testing.T) *rand.Rand {
+	*seed = cmp.Or(*seed, 1+rand.Uint64N(1_000_000))
+	t.Log("seed", *seed)
+	return rand.New(rand.NewPCG(*seed, 0))
+}
+
+// labSearch returns a search that re-creates a lab for each cluster.
+func labSearch(t *testing.T, config lab.Config, netctl, oldNetctl string) *Search {
 	program, err := os.ReadFile(labtest.Program(t, "soakapp"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	ReplaceSSH(t)
-	l := labtest.Up(t, lab.Config{Hosts: 3, Dir: "/run/shoal-edits", Prefix: "edits", Subnet: "10.96.254.0/24"})
+	config.Hosts, config.Prefix = 3, fmt.Sprint("edits", *labNumber)
+	config.Dir, config.Subnet = "/run/shoal-"+config.Prefix, fmt.Sprintf("10.96.%d.0/24", 254-*labNumber)
+	l := labtest.Up(t, config)
 	hosts, used := l.Hosts(), false
-	search := Search{Clusters: 1, Stacks: 3, WithCluster: func(use func(*Cluster) error) error {
+	return &Search{Clusters: 1, Stacks: 3, WithCluster: func(use func(*Cluster) error) error {
 		if used {
 			labtest.Reset(t, l)
 		}
@@ -57,21 +99,41 @@ func TestLabEditsLoseNoData(t *testing.T) {
 				return errors.Join(l.Plug(ctx, hosts[host]), l.StartDaemon(ctx, hosts[host]))
 			},
 		}
+		if config.Disk != "" {
+			c.Machines = labMachines{l}
+		}
 		if err := c.Prepare(t.Context()); err != nil {
 			return err
 		}
 		return use(c)
 	}}
-	*seed = cmp.Or(*seed, 1+rand.Uint64N(1_000_000))
-	t.Log("seed", *seed)
-	random, end, changeNodes := rand.New(rand.NewPCG(*seed, 0)), time.Now().Add(*duration), true
-	search.Run(t, func() (batch [][]soak.Step) {
-		changeNodes = !changeNodes
-		for time.Now().Before(end) && (len(batch) == 0 || !changeNodes && len(batch) < batchSize) {
-			batch = append(batch, Generate(random.Uint64(), changeNodes))
-		}
-		return batch
-	})
+}
+
+// labMachines implements Machines.
+type labMachines struct{ lab *lab.Lab }
+
+func (m labMachines) SaveDisk(ctx context.Context, host int, image string) error {
+	return m.lab.SaveDisk(ctx, m.lab.Hosts()[host], image)
+}
+
+func (m labMachines) RestoreDisk(ctx context.Context, host int, image string) error {
+	l, h := m.lab, m.lab.Hosts()[host]
+	if err := l.PowerCut(ctx, h); err != nil {
+		return err
+	}
+	return errors.Join(l.ClearKernel(ctx, h), l.ReplaceDisk(ctx, h, image), l.Plug(ctx, h), l.StartDaemon(ctx, h))
+}
+
+func (m labMachines) WithClone(ctx context.Context, host int, image string, use func(lab.Host) error) error {
+	return m.lab.WithOldClone(ctx, m.lab.Hosts()[host], image, use)
+}
+
+func (m labMachines) SetDelay(ctx context.Context, host int, delay time.Duration) error {
+	return m.lab.ShapeLink(ctx, m.lab.Hosts()[host], lab.Link{Delay: delay})
+}
+
+func (m labMachines) StopDaemon(ctx context.Context, host int) error {
+	return m.lab.StopDaemon(ctx, m.lab.Hosts()[host])
 }
 
 // laptop runs netctl in a mount namespace, so that the daemons cannot see the checkouts.

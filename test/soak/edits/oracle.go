@@ -30,6 +30,8 @@ type run struct {
 
 	// needsNetwork is set if the sequence uses network policies. Other sequences are faster without a network.
 	needsNetwork bool
+	// onlyHost is the name of the only host that may run tasks, or "" for both workers.
+	onlyHost string
 
 	// The project on the client.
 	checkout string

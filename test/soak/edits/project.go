@@ -130,7 +130,7 @@ const serviceFormat = `  %s:
     stop_signal: SIGKILL
     deploy:
       labels: {%s}
-      placement: {constraints: [node.hostname != %s]}
+      placement: {constraints: [node.hostname %s]}
       restart_policy: {delay: 100ms}
       update_config: {monitor: 1ms}
       rollback_config: {monitor: 1ms}
@@ -138,7 +138,10 @@ const serviceFormat = `  %s:
 
 // writeCheckout writes the Compose file and the other files of the project.
 func (r *run) writeCheckout() (err error) {
-	text := "volumes: {one: {}, two: {}}\nservices:\n"
+	text, placement := "volumes: {one: {}, two: {}, media: {}}\nservices:\n", "!= "+r.Hosts[0].Name
+	if r.onlyHost != "" {
+		placement = "== " + r.onlyHost
+	}
 	for _, s := range r.services {
 		var mounts, set []string
 		for _, v := range s.mounts {
@@ -151,7 +154,7 @@ func (r *run) writeCheckout() (err error) {
 			set = append(set, labels.Standby+": 1h", labels.PauseLimit+": 1m")
 		}
 		text += fmt.Sprintf(serviceFormat, s.name, s.image, s.app, s.version, strings.Join(mounts, ", "),
-			strings.Join(set, ", "), r.Hosts[0].Name)
+			strings.Join(set, ", "), placement)
 		if !r.needsNetwork {
 			text += "    network_mode: none\n"
 		}

@@ -1,6 +1,7 @@
 // Package edits searches for changes that lose data silently. It generates sequences of edits to a Compose project,
 // deployments, requests of other clients and cluster changes, and compares what the services can read before and after
-// each step. test/sim runs the sequences on fake nodes, and this package's lab test runs them on real daemons.
+// each step. Other sequences restore, clone and fill the disks below one application, and check its standby copies.
+// test/sim runs the sequences on fake nodes, and this package's lab test runs them on real daemons.
 //
 // The package never predicts the result of a step, and shares no code with the product's checks.
 package edits
@@ -67,7 +68,7 @@ func Parse(t *testing.T, text string) (sequences [][]soak.Step) {
 		for entry := range strings.SplitSeq(field, ",") {
 			name, number, _ := strings.Cut(entry, ":")
 			seed, err := strconv.ParseUint(number, 10, 64)
-			names := slices.Concat(keys(fileEdits), keys(clientSteps), keys(nodeSteps))
+			names := slices.Concat(keys(fileEdits), keys(clientSteps), keys(nodeSteps), keys(diskSteps))
 			if err != nil || !slices.Contains(names, name) {
 				t.Fatalf("invalid step %q: use NAME:SEED with one of %v", entry, names)
 			}
@@ -180,8 +181,15 @@ func (s *Search) try(ctx context.Context, c *Cluster, steps []soak.Step) *fault 
 	}
 	r.needsNetwork = slices.ContainsFunc(steps, func(s soak.Step) bool { return s.Operation == "protect" })
 	defer func() { _, _ = r.removeStack(ctx) }() // it only saves CPU time, and the sequence may have ended the cluster
+	perform := r.step
+	if c.Machines != nil {
+		perform = (&diskRun{run: r}).step
+	}
+	if slices.ContainsFunc(steps, func(s soak.Step) bool { return isDiskStep(s) != (c.Machines != nil) }) {
+		return &fault{"the steps belong to another test", "disk steps run only in the tests of disks", steps}
+	}
 	for i, step := range steps {
-		err := r.step(ctx, step)
+		err := perform(ctx, step)
 		if errors.Is(err, errFinished) {
 			break
 		}
@@ -195,8 +203,11 @@ func (s *Search) try(ctx context.Context, c *Cluster, steps []soak.Step) *fault 
 }
 
 func changesNodes(steps []soak.Step) bool {
-	return slices.ContainsFunc(steps, func(s soak.Step) bool { return nodeSteps[s.Operation].run != nil })
+	return slices.ContainsFunc(steps,
+		func(s soak.Step) bool { return nodeSteps[s.Operation].run != nil || isDiskStep(s) })
 }
+
+func isDiskStep(s soak.Step) bool { return diskSteps[s.Operation] != nil }
 
 func keys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
 

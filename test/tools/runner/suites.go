@@ -42,7 +42,7 @@ var suites = []Suite{
 		Needs{"run", "build prebuild-shoald"}, fixed(upgradeStep(), storedStateStep())},
 	{"e2e", "clusters that serve traffic while their components fail", 2, Needs{"run bench migration", "build"},
 		e2eSteps},
-	{"sim", "many nodes in one process, with faults", 1, Needs{}, fixed(simStep())},
+	{"sim", "many nodes in one process, with faults", 1, Needs{"run", ""}, fixed(simStep())},
 	{"conformance", "an old docker CLI and other API clients", 3, Needs{"run conformance", "build builder"},
 		fixed(conformanceSteps()...)},
 	{"webui", "the web UI in Chromium", 2, Needs{"run page", "build"}, fixed(webUIStep())},

@@ -23,6 +23,8 @@ var parts = []part{
 	{"soak", "make soak SOAK='-time 15m -from-release'"},
 	{"edits", packages + "run; make build; " + labTest +
 		"-tags lab -timeout 60m ./test/soak/edits -run '^TestLabEditsLoseNoData$' -edits.time 15m"},
+	{"disks", packages + "run; make build; " + labTest +
+		"-tags lab -timeout 60m ./test/soak/edits -run '^TestLabDisksKeepTheNewestData$' -edits.time 15m"},
 	{"bind", packages + "run bind; make build; " + labTest +
 		"-tags lab,bind -run '^TestBIND$' ./test/integration/https"},
 	{"standby", packages + "run standby; make build; SHOAL_VOLUME_FAULTS=all " + labTest +

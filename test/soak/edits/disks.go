@@ -1,0 +1,359 @@
+package edits
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/url"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"time"
+
+	"shoal/control/api"
+	"shoal/control/api/routes"
+	"shoal/test/framework/lab"
+	"shoal/test/soak"
+)
+
+// DiskSize is the size in bytes of the disk that a host needs for the sequences of GenerateDisks.
+const DiskSize = 192 << 20
+
+// Machines changes the hosts of a cluster, which it receives as indexes of Cluster.Hosts. The state directory of each
+// host must be an ext4 file system of DiskSize.
+type Machines interface {
+	// SaveDisk writes an image of the disk of a running host.
+	SaveDisk(ctx context.Context, host int, image string) error
+	// RestoreDisk cuts the power, and starts the host with an image.
+	RestoreDisk(ctx context.Context, host int, image string) error
+	// WithClone runs another machine with an image of the host, at another address, until use returns.
+	WithClone(ctx context.Context, host int, image string, use func(clone lab.Host) error) error
+	// SetDelay delays the host's packets in each direction.
+	SetDelay(ctx context.Context, host int, delay time.Duration) error
+	// StopDaemon leaves the containers running. Cluster.Start starts the daemon again.
+	StopDaemon(ctx context.Context, host int) error
+}
+
+// The mount targets of the application that the disk steps use. Only the database contains records.
+const (
+	databaseDir = "/store"
+	inboxDir    = "/inbox"
+	mediaDir    = "/media"
+)
+
+// singleServer is a step that confines the application to one node. It only has an effect as the first step.
+const singleServer = "single-server"
+
+// diskSteps do to a running application what years of operation do. Their sequences need their own cluster.
+var diskSteps = map[string]func(*diskRun, context.Context) error{
+	singleServer:    func(*diskRun, context.Context) error { return nil },
+	"rounds":        (*diskRun).rounds,
+	"save-image":    func(d *diskRun, ctx context.Context) error { return d.saveImage(ctx, d.worker()) },
+	"restore-image": (*diskRun).restoreImage,
+	"follow-status": (*diskRun).followStatus,
+	"clone-worker":  func(d *diskRun, ctx context.Context) error { return d.clone(ctx, d.worker(), 0) },
+	"clone-slow":    func(d *diskRun, ctx context.Context) error { return d.clone(ctx, d.worker(), slowLink) },
+	"clone-manager": func(d *diskRun, ctx context.Context) error { return d.clone(ctx, 0, 0) },
+	"fill-inbox":    func(d *diskRun, _ context.Context) error { return d.grow(inboxDir, 1) },
+	"empty-inbox":   func(d *diskRun, _ context.Context) error { return d.empty(inboxDir) },
+	"empty-data":    (*diskRun).emptyDatabase,
+	"grow":          func(d *diskRun, _ context.Context) error { return d.grow(mediaDir, 10+d.random.IntN(35)) },
+	"fill-disk":     (*diskRun).fillDisk,
+	"free-disk":     (*diskRun).freeDisks,
+}
+
+// GenerateDisks returns the sequence of a seed. It interleaves a few stories, so that each fault has its preconditions
+// and also meets the other faults.
+func GenerateDisks(seed uint64) (sequence []soak.Step) {
+	random := rand.New(rand.NewPCG(seed, 0))
+	add := func(name string) { sequence = append(sequence, soak.Step{Operation: name, Seed: random.Uint64N(1000)}) }
+	if random.IntN(5) == 0 {
+		add(singleServer)
+	}
+	var stories [][]string
+	for range 2 + random.IntN(2) {
+		stories = append(stories, strings.Fields(pick(random,
+			"save-image rounds restore-image rounds follow-status",
+			"save-image rounds restore-image follow-status",
+			"save-image rounds "+pick(random, "clone-worker", "clone-slow", "clone-slow", "clone-manager"),
+			"fill-inbox rounds empty-inbox rounds",
+			"rounds empty-data rounds",
+			"grow rounds",
+			"grow rounds fill-disk rounds free-disk",
+			pick(random, keys(diskSteps)...))))
+	}
+	for len(stories) > 0 {
+		i := pick(random, 0, 0, random.IntN(len(stories)))
+		add(stories[i][0])
+		if stories[i] = stories[i][1:]; len(stories[i]) == 0 {
+			stories = append(stories[:i], stories[i+1:]...)
+		}
+	}
+	add("follow-status")
+	add("rounds")
+	return sequence
+}
+
+// image is a saved disk, with the records that it contains.
+type image struct {
+	file    string
+	records map[int]bool
+}
+
+// worker returns the worker that stores the volumes, or less often the other worker.
+func (d *diskRun) worker() int {
+	host := pick(d.random, d.source, d.source, d.source, 3-d.source)
+	d.logf("  on %s", d.Hosts[host].Name)
+	return host
+}
+
+func (d *diskRun) deploy(ctx context.Context) error {
+	d.services[0].version++
+	if output, err := deploy(Deployment{})(d.run, ctx); err != nil {
+		return fmt.Errorf("deploy: %w: %s", err, output)
+	}
+	return await(ctx, func() error {
+		err := d.findTask(ctx)
+		if err == nil && (d.task == nil || d.task.version != fmt.Sprint("VERSION=", d.services[0].version)) {
+			err = errors.New("the deployed version does not run")
+		}
+		return err
+	})
+}
+
+// round requests a round, and waits for its end. The oracle judges the result.
+func (d *diskRun) round(ctx context.Context) error {
+	query := url.Values{"name": {d.stack + "_one"}, "from": {d.Hosts[d.source].Name}}
+	var requested api.StandbyStatus
+	if err := d.post(ctx, routes.VolumeStandbySync.Path()+"?"+query.Encode(), nil, &requested); err != nil {
+		d.logOnce(err.Error())
+		return nil
+	}
+	return await(ctx, func() error {
+		copies, err := d.copies(ctx)
+		for _, s := range copies {
+			if s.ID == requested.ID && s.Syncing && s.Stopped == "" {
+				return fmt.Errorf("the round has not ended: %+v", s)
+			} else if s.ID == requested.ID && s.Error != "" {
+				d.logOnce(s.Error)
+			}
+		}
+		return err
+	})
+}
+
+// rounds runs enough rounds to update every generation of a copy.
+func (d *diskRun) rounds(ctx context.Context) error {
+	for range 2 + d.random.IntN(2) {
+		if err := errors.Join(d.writeRecord(), d.copiesContinue(ctx)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (d *diskRun) saveImage(ctx context.Context, host int) error {
+	saved := image{filepath.Join(d.Dir, d.unique(d.stack+"-image")), d.recordsOn(host)}
+	d.images[host] = append(d.images[host], saved)
+	return d.Machines.SaveDisk(ctx, host, saved.file)
+}
+
+func (d *diskRun) restoreImage(ctx context.Context) error {
+	host := d.worker()
+	if d.images[host] == nil {
+		host = 3 - host
+	}
+	if d.images[host] == nil {
+		return nil
+	}
+	saved, elsewhere := pick(d.random, d.images[host]...), d.recordsOn(0, 3-host)
+	d.logf("  %s of %s has the records %v", filepath.Base(saved.file), d.Hosts[host].Name, sorted(saved.records))
+	d.forget(func(record int) bool { return !saved.records[record] && !elsewhere[record] })
+	d.search.count("restored images")
+	if err := d.Machines.RestoreDisk(ctx, host, saved.file); err != nil {
+		return err
+	}
+	return await(ctx, func() error { return d.reachesNodes(ctx) })
+}
+
+var failoverAdvice = regexp.MustCompile(`netctl volume failover((?: --\w+ \S+)*) ([\w-]+)`)
+
+// followStatus runs the failover that status offers for a waiting task.
+func (d *diskRun) followStatus(ctx context.Context) error {
+	if d.task != nil {
+		return nil
+	}
+	var command []string
+	if err := await(ctx, func() error {
+		if err := d.findTask(ctx); err != nil || d.task != nil {
+			return err
+		}
+		status := d.newProblems(ctx)
+		if command = failoverAdvice.FindStringSubmatch(status); command == nil {
+			if len(d.surviving) == 0 {
+				return errFinished
+			}
+			return &fault{kind: "a task waits, and status offers no failover", detail: status}
+		}
+		query, options := url.Values{"name": {command[2]}}, strings.Fields(command[1])
+		for i := 0; i < len(options); i += 2 {
+			query.Set(strings.TrimPrefix(options[i], "--"), options[i+1])
+		}
+		if err := d.post(ctx, routes.VolumeFailover.Path()+"?"+query.Encode(), nil, nil); err != nil {
+			return &fault{kind: "the failover that status offers is rejected", detail: status + err.Error()}
+		}
+		return nil
+	}); err != nil || d.task != nil {
+		return err
+	}
+	d.logf("  %s", command[0])
+	d.search.count("failovers")
+	return d.newestIsServed(ctx)
+}
+
+const (
+	slowLink = 400 * time.Millisecond
+	// cloneTime is how long a clone may try to displace its original, unless it gives up earlier.
+	cloneTime = 8 * time.Second
+)
+
+// clone starts an image of a host beside the host. A manager's image lacks the last deployment, and the real manager's
+// daemon restarts, so that the workers look for a manager.
+func (d *diskRun) clone(ctx context.Context, host int, delay time.Duration) (err error) {
+	if d.task == nil {
+		return nil
+	}
+	if d.images[host] == nil {
+		err = d.saveImage(ctx, host)
+	}
+	if host == 0 {
+		err = errors.Join(err, d.deploy(ctx))
+	}
+	if err := errors.Join(err, d.Machines.SetDelay(ctx, host, delay)); err != nil {
+		return err
+	}
+	unchanged, err := d.watchOriginals(ctx)
+	if err != nil {
+		return err
+	}
+	d.search.count("clones")
+	err = d.Machines.WithClone(ctx, host, pick(d.random, d.images[host]...).file, func(clone lab.Host) error {
+		if host == 0 {
+			err := errors.Join(d.Machines.StopDaemon(ctx, 0), during(ctx, clone, unchanged), d.Start(ctx, 0))
+			if err != nil {
+				return err
+			}
+		}
+		if err := during(ctx, clone, unchanged); err != nil {
+			return err
+		}
+		if err := await(ctx, func() error { return d.reachesNodes(ctx) }); err != nil {
+			return &fault{kind: displaced, detail: err.Error()}
+		}
+		return unchanged()
+	})
+	return errors.Join(err, d.Machines.SetDelay(ctx, host, 0))
+}
+
+// during repeats a check for cloneTime, or until the clone reports that it has stopped.
+func during(ctx context.Context, clone lab.Host, check func() error) error {
+	for end := time.Now().Add(cloneTime); time.Now().Before(end); time.Sleep(250 * time.Millisecond) {
+		stopped := swarmError(ctx, clone) != ""
+		if err := check(); err != nil || stopped {
+			return err
+		}
+	}
+	return nil
+}
+
+// grow adds files that never change. It stops before the application and a local copy could fill the disk.
+func (d *diskRun) grow(dir string, percent int) error {
+	if d.task == nil {
+		return nil
+	}
+	usage := d.usage(d.source)
+	size := min(usage.capacity*int64(percent)/100, usage.free-usage.capacity/5)
+	d.logf("  %d MiB", size>>20)
+	for ; size > 0; size -= fileSize {
+		if err := d.writeFile(d.task.dirs[dir]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+const fileSize = 1 << 20
+
+// writeFile writes a new file with random content, or leaves no file.
+func (d *diskRun) writeFile(dir string) error {
+	name, content := filepath.Join(dir, d.unique("file")), make([]byte, fileSize)
+	for i := 0; i < len(content); i += 64 {
+		content[i] = byte(d.random.Uint32())
+	}
+	if err := os.WriteFile(name, content, 0o644); err != nil {
+		return errors.Join(err, os.RemoveAll(name))
+	}
+	return nil
+}
+
+func (d *diskRun) empty(dir string) error {
+	if d.task == nil {
+		return nil
+	}
+	entries, err := os.ReadDir(d.task.dirs[dir])
+	for _, e := range entries {
+		err = errors.Join(err, os.RemoveAll(filepath.Join(d.task.dirs[dir], e.Name())))
+	}
+	return err
+}
+
+// emptyDatabase deletes the database by mistake, and a round runs before the application writes again. A volume that is
+// emptied repeatedly cannot be distinguished from an inbox, so this happens only once.
+func (d *diskRun) emptyDatabase(ctx context.Context) error {
+	if d.task == nil || d.emptied {
+		return nil
+	}
+	d.emptied = true
+	if err := d.empty(databaseDir); err != nil {
+		return err
+	}
+	remaining := d.recordsOn(0, 1, 2)
+	d.forget(func(record int) bool { return !remaining[record] })
+	return d.round(ctx)
+}
+
+// neighbor returns the directory of another application on a host.
+func (d *diskRun) neighbor(host int) string { return filepath.Join(d.Hosts[host].State, "neighbor") }
+
+// fillDisk lets an application write until 85% of a disk contain something else than copies. Unless the application
+// runs as root, it cannot use the blocks that ext4 reserves.
+func (d *diskRun) fillDisk(ctx context.Context) error {
+	host, isRoot := pick(d.random, d.source, d.target(), d.target()), d.random.IntN(2) == 0
+	usage := d.usage(host)
+	missing := usage.free + usage.copies - usage.capacity*15/100
+	d.logf("  %d MiB on %s (as root: %t): %v", missing>>20, d.Hosts[host].Name, isRoot, usage)
+	if err := os.MkdirAll(d.neighbor(host), 0o755); err != nil {
+		return err
+	}
+	return await(ctx, func() error {
+		for ; missing > 0; missing -= fileSize {
+			err := error(syscall.ENOSPC)
+			if _, free := diskSpace(d.Hosts[host].State); isRoot || free >= fileSize {
+				err = d.writeFile(d.neighbor(host))
+			}
+			if errors.Is(err, syscall.ENOSPC) {
+				return d.judgeFullDisk(ctx, host)
+			} else if err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+func (d *diskRun) freeDisks(context.Context) error {
+	return errors.Join(os.RemoveAll(d.neighbor(1)), os.RemoveAll(d.neighbor(2)))
+}
