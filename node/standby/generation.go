@@ -23,7 +23,11 @@ import (
 	"shoal/node/volume/treecopy"
 )
 
-const stateFile = "standby.json"
+const (
+	stateFile = "standby.json"
+	// deletedDir contains a generation while it is deleted.
+	deletedDir = "deleted"
+)
 
 // state is the content of stateFile.
 type state struct {
@@ -33,9 +37,14 @@ type state struct {
 	// Generations describes the directories 0 and 1. An incomplete generation is nil. Newest is an index.
 	Generations [2]*contents
 	Newest      int
-	// Emptied is set if a round found that all files of a source volume were deleted. Later files are different data.
+	// Shared is set if the generations may have files in common. CaughtUp is set if the spare generation was made equal
+	// to the newest, and has only received later changes since.
+	Shared, CaughtUp bool
+	// Emptied is set if a round found that the source had lost its data. Later files are different data.
 	Emptied bool
-	Last    attempt
+	// FirstRound is the contents.Round of the first generation.
+	FirstRound uint64
+	Last       attempt
 }
 
 // contents describes the source volumes at one moment. The slices are in the order of the volumes.
@@ -45,6 +54,8 @@ type contents struct {
 	Usage      treecopy.Usage
 	Labels     []map[string]string
 	Identities []identity
+	// Round is the number that the source has recorded with the volumes, or 0.
+	Round uint64
 }
 
 // replica is a standby copy on its target.
@@ -60,18 +71,14 @@ type replica struct {
 	// missing counts the volumes of the newest generation that are gone, usually because of a failover.
 	missing int
 
-	// Keeper.mu guards the readers of each generation, the number of waiting handovers, and cancelRound.
+	// Keeper.mu guards the readers of each generation, the number of waiting handovers, cancelRound and fetch.
 	pins        [2]int
 	takers      int
 	cancelRound context.CancelFunc
+	fetch       imageFetch
 
 	// taking rejects new readers during Take.
 	taking atomic.Bool
-
-	// fetching guards the images that were fetched, and the time of the last failure.
-	fetching    sync.Mutex
-	fetched     []api.MoveImage
-	fetchFailed time.Time
 }
 
 func (k *Keeper) newReplica(id string) *replica {
@@ -173,15 +180,12 @@ func (c *replica) needed(assigned agent.Assigned) bool {
 // discard deletes a copy and releases busy. After a crash, the copy is still reported, but never as complete.
 func (k *Keeper) discard(ctx context.Context, c *replica) {
 	defer k.release(c)
-	var err error
-	deleted := filepath.Join(c.dir, "deleted")
-	if exists(c.root(c.Newest)) {
-		err = durable.SetAside(c.root(c.Newest), deleted)
+	err := c.removeGeneration(c.Newest)
+	if err == nil {
+		err = c.removeGeneration(1 - c.Newest)
 	}
-	for _, dir := range []string{deleted, c.root(1 - c.Newest), c.dir} {
-		if err == nil {
-			err = os.RemoveAll(dir)
-		}
+	if err == nil {
+		err = os.RemoveAll(c.dir)
 	}
 	k.mu.Lock()
 	if err == nil {
@@ -211,7 +215,9 @@ type Generation struct {
 type Volume struct {
 	// Dir contains the files. Its parent has the layout of a volume's directory. Manifest is the path of its manifest.
 	Dir, Manifest string
-	Labels        map[string]string
+	// Twin is the directory that may contain other hard links to the files.
+	Twin   string
+	Labels map[string]string
 }
 
 // Close allows rounds to overwrite the generation. It may be repeated.
@@ -220,7 +226,7 @@ func (g *Generation) Close() { g.unpin() }
 func (c *replica) generation(index int, of *contents) *Generation {
 	g := &Generation{Time: of.Time, Key: c.Key, Volumes: map[string]Volume{}, unpin: func() {}}
 	for i, name := range c.Volumes {
-		g.Volumes[name] = Volume{c.tree(index, i), c.manifest(index, i), of.Labels[i]}
+		g.Volumes[name] = Volume{c.tree(index, i), c.manifest(index, i), c.tree(1-index, i), of.Labels[i]}
 	}
 	return g
 }
@@ -261,26 +267,33 @@ func (k *Keeper) pin(id string, wanted func(c *replica, index int) bool) (*Gener
 }
 
 // Take ends a running round, and lets take rename the directories of the newest generation, even if it is open. After
-// the first rename, the copy is incomplete and no round runs. Take can be repeated for the remaining directories.
+// the first rename, the copy is incomplete, so nothing reads the spare generation, whose files the tasks now change.
+// Take can be repeated for the remaining directories.
 func (k *Keeper) Take(ctx context.Context, id string, take func(*Generation) error) error {
 	return k.interrupt(ctx, id, func(c *replica) error {
 		c.taking.Store(true)
 		defer c.taking.Store(false)
-		if k.cfg.BeforeTake != nil {
-			if err := k.cfg.BeforeTake(ctx, id); err != nil {
-				return err
-			}
+		if err := k.stopReaders(ctx, c); err != nil {
+			return err
 		}
 		defer k.countMissing(c)
 		return take(c.generation(c.Newest, c.Generations[c.Newest]))
 	})
 }
 
+func (k *Keeper) stopReaders(ctx context.Context, c *replica) error {
+	if k.cfg.BeforeTake == nil {
+		return nil
+	}
+	return k.cfg.BeforeTake(ctx, c.id)
+}
+
 // TakeSpare ends a running round, and lets take rename the directories of the older generation and open its manifests.
-// The trees match the manifests, but need not be consistent. The newest generation remains complete.
+// The trees match the manifests, but need not be consistent. They share no files with the newest generation, which
+// remains complete.
 func (k *Keeper) TakeSpare(ctx context.Context, id string, take func(*Generation) error) error {
 	return k.interrupt(ctx, id, func(c *replica) error {
-		if err := k.updateSpare(ctx, c, func() error { return nil }); err != nil {
+		if err := k.updateSpare(ctx, c, sharing{}, func() error { return nil }); err != nil {
 			return err
 		}
 		return take(c.generation(1-c.Newest, &contents{Labels: c.Generations[c.Newest].Labels}))

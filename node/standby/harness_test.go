@@ -39,8 +39,11 @@ type pair struct {
 
 	// Unless idle is set, the volume logs changes before every request, so that every round pauses.
 	idle bool
-	// cutAfter ends each response after that many bytes. received counts the bytes.
+	// version is the agreed protocol version.
+	version int
+	// cutAfter ends each response after that many bytes. received counts the bytes in both directions.
 	cutAfter, received atomic.Int64
+	fetch              atomic.Pointer[func() error]
 	duringPause        atomic.Pointer[func() error]
 	paused             atomic.Pointer[[]string]
 }
@@ -53,11 +56,14 @@ func (p *pair) must(errs ...error) {
 }
 
 // newPair returns a pair whose copy is on the node to. All requests over the network come from the node "target".
-func newPair(t *testing.T, to string) *pair {
-	p := &pair{T: t, sourceDir: t.TempDir(), targetDir: t.TempDir(), standby: api.VolumeStandby{
+func newPair(t *testing.T, to string) *pair { return newPairOn(t, to, t.TempDir()) }
+
+func newPairOn(t *testing.T, to, targetDir string) *pair {
+	p := &pair{T: t, sourceDir: t.TempDir(), targetDir: targetDir, version: api.ProtocolVersion}
+	p.standby = api.VolumeStandby{
 		ID: "copy", Volumes: []string{"data", "logs"}, From: "source", To: to, Interval: time.Hour,
 		Images: []api.MoveImage{{Name: "db"}},
-	}}
+	}
 	p.assigned.Store(&agent.Assigned{})
 	p.cutAfter.Store(1 << 40)
 	p.source, _ = p.start("source", p.sourceDir)
@@ -98,7 +104,13 @@ func (p *pair) start(nodeID, dir string) (k *Keeper, stop func()) {
 	running.Go(func() {
 		k.Run(ctx, Member{
 			NodeID: nodeID, Assigned: func() agent.Assigned { return *p.assigned.Load() }, Post: p.post,
-			FetchImage: func(ctx context.Context, _, _ string) error { <-ctx.Done(); return ctx.Err() },
+			FetchImage: func(ctx context.Context, _, _ string) error {
+				if fetch := p.fetch.Load(); fetch != nil {
+					return (*fetch)()
+				}
+				<-ctx.Done()
+				return ctx.Err()
+			},
 		})
 	})
 	p.Cleanup(running.Wait)
@@ -129,7 +141,8 @@ func (p *pair) Write(b []byte) (int, error) {
 }
 
 func (p *pair) post(ctx context.Context, _, path string, query url.Values, body io.Reader) (io.ReadCloser, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, p.server.URL+path+"?"+query.Encode(), body)
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, p.server.URL+path+"?"+query.Encode(),
+		io.TeeReader(body, p))
 	if err == nil && !p.idle {
 		err = p.write("logs", "clock", time.Now().String())
 	}
@@ -170,7 +183,8 @@ func (p *pair) await(done func() bool) {
 }
 
 func (p *pair) assign(s api.VolumeStandby) {
-	p.assigned.Store(&agent.Assigned{VolumeStandbys: map[string]*api.VolumeStandby{s.ID: &s}})
+	cluster := &api.Cluster{ClusterVersion: api.ClusterVersion{Managers: p.version, Nodes: p.version}}
+	p.assigned.Store(&agent.Assigned{Cluster: cluster, VolumeStandbys: map[string]*api.VolumeStandby{s.ID: &s}})
 	p.target.Wake()
 }
 
@@ -184,7 +198,7 @@ func (p *pair) round(want api.StandbyFailure) (report api.StandbyReport) {
 		report = (&api.Node{ReportedState: api.ReportedState{Standbys: p.target.Reports()}}).StandbyReport("copy")
 		return report.Requested == p.standby.Requested
 	})
-	p.assign(api.VolumeStandby{})
+	p.assign(api.VolumeStandby{ID: p.standby.ID}) // the source keeps its manifests
 	if report.Failure != want {
 		p.Fatalf("the round ended with %+v, want the failure %q", report, want)
 	}

@@ -8,8 +8,10 @@ import (
 	"os"
 	"path"
 	"slices"
+	"strings"
 	"time"
 
+	"github.com/docker/go-units"
 	"golang.org/x/sys/unix"
 
 	"shoal/control/api"
@@ -32,6 +34,26 @@ type identity struct {
 	// Root and MarkerID are results of fileID. Marker is the path of a file of markerNames, if the volume contains one.
 	Root, MarkerID int64
 	Marker         string
+	// LastEmpty is the source's time of the last round that found no files.
+	LastEmpty time.Time
+}
+
+const (
+	// A volume that was empty within inboxTime or three intervals is an inbox, which may become empty again.
+	inboxTime = 24 * time.Hour
+	// shrinkBytesMin is the least loss of data that makes a round keep the copy.
+	shrinkBytesMin = 64 << 20
+)
+
+// checkShrink fails if the volumes have lost most of their data.
+func checkShrink(s *api.VolumeStandby, before, after int64) error {
+	if s.AcceptShrink || after >= before/2 || before-after < shrinkBytesMin {
+		return nil
+	}
+	err := replaced(strings.Join(s.Volumes, ", "), fmt.Sprintf("shrank from %s to %s",
+		units.HumanSize(float64(before)), units.HumanSize(float64(after))))
+	err.Emptied = true
+	return err
 }
 
 func replaced(name, how string) *roundError {
@@ -39,19 +61,27 @@ func replaced(name, how string) *roundError {
 	return &roundError{Class: api.StandbySourceReplaced, Message: message}
 }
 
-// identify returns the identity of a volume. It fails if the volume does not continue the data of known.
-func identify(v volume.Volume, known identity) (identity, error) {
-	now := identity{Created: v.CreatedAt}
+// identify returns the identity of a volume. It fails if the volume does not continue the data of known. isOlder is set
+// if the volume has not taken part in the copy's last round.
+func identify(v volume.Volume, known identity, s *api.VolumeStandby, isOlder bool) (identity, error) {
+	now := identity{Created: v.CreatedAt, LastEmpty: known.LastEmpty}
 	if err := now.read(v.Mountpoint, known.Marker); err != nil {
 		return now, fmt.Errorf("identify volume %s: %w", v.Name, err)
 	}
+	if !now.HasFiles {
+		now.LastEmpty = time.Now().UTC()
+	}
+	mayBeEmptied := s.AcceptShrink || time.Since(known.LastEmpty) < max(inboxTime, 3*s.Interval)
 	switch {
+	case isOlder && now.Created.Equal(known.Created):
+		message := "volume " + v.Name + " is older than its standby copy"
+		return now, &roundError{Class: api.StandbySourceOlder, Message: message}
 	case !known.HasFiles:
 	case !now.Created.Equal(known.Created):
 		return now, replaced(v.Name, "was re-created")
 	case now.Root != known.Root:
 		return now, replaced(v.Name, "was unmounted or replaced by another directory")
-	case !now.HasFiles:
+	case !now.HasFiles && !mayBeEmptied:
 		err := replaced(v.Name, "was emptied")
 		err.Emptied = true
 		return now, err

@@ -1,7 +1,9 @@
 // Package standby keeps crash-consistent copies of local volumes. The target of a copy pulls the changes from the
-// source in rounds, and stores two generations. A round only writes to the older generation.
+// source in rounds, and stores two generations. A round only writes to the older generation, the spare. The generations
+// share their unchanged files through hard links, and a shared file is replaced instead of changed.
 //
-// The package never selects a target or activates a copy, and it deletes a copy only when the managers request that.
+// The package never selects a target or activates a copy. It deletes a copy only when the managers request that, or
+// when the disk is full and the source has just proved that it has the data.
 package standby
 
 import (
@@ -25,6 +27,7 @@ import (
 	"shoal/internal/wait"
 	"shoal/node/agent"
 	"shoal/node/volume"
+	"shoal/node/volume/treecopy"
 )
 
 // Freezer pauses containers. *freezer.Freezer implements it.
@@ -40,7 +43,7 @@ type Config struct {
 	Freezer Freezer
 	// DiskLimit is the percentage at which the node reports a nearly full disk, or 0.
 	DiskLimit int
-	// BeforeTake stops the readers of a copy that is about to be activated. It may be nil.
+	// BeforeTake stops the readers of a copy that is about to be activated or deleted. It may be nil.
 	BeforeTake func(ctx context.Context, id string) error
 	// RequestReport sends the result of Reports to the leader soon.
 	RequestReport func()
@@ -67,6 +70,8 @@ type Keeper struct {
 	changed chan struct{}
 	// pulls limits the rounds that this node requests from each source. serving has the keys turnKey and pauseKey.
 	pulls, serving *wait.Semaphores[string]
+	cache          manifestCache
+	givingWay      sync.Mutex
 
 	mu     sync.Mutex
 	copies map[string]*replica
@@ -77,6 +82,7 @@ func New(cfg Config) (*Keeper, error) {
 	k := &Keeper{
 		cfg: cfg, changed: make(chan struct{}, 1), copies: map[string]*replica{},
 		pulls: wait.NewSemaphores[string](pullsMax), serving: wait.NewSemaphores[string](1),
+		cache: manifestCache{entries: map[cacheKey]cachedManifest{}},
 	}
 	entries, err := os.ReadDir(cfg.Volumes.StandbyDir())
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -102,6 +108,7 @@ func (k *Keeper) Wake() {
 func (k *Keeper) Run(ctx context.Context, m Member) {
 	k.member.Store(&m)
 	defer k.member.Store(nil)
+	defer k.cache.retain(func(string) bool { return false })
 	var running sync.WaitGroup
 	defer running.Wait()
 	for ctx.Err() == nil {
@@ -116,6 +123,10 @@ func (k *Keeper) Run(ctx context.Context, m Member) {
 // reconcile starts and cancels work, and returns the time until the next round is due.
 func (k *Keeper) reconcile(ctx context.Context, m *Member, running *sync.WaitGroup) time.Duration {
 	assigned, sleep := m.Assigned(), wait.ClockCheck
+	k.cache.retain(func(id string) bool {
+		s := assigned.VolumeStandbys[id]
+		return s != nil && s.Stopped == "" && !s.Discard
+	})
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for id, s := range assigned.VolumeStandbys {
@@ -127,7 +138,17 @@ func (k *Keeper) reconcile(ctx context.Context, m *Member, running *sync.WaitGro
 			c.From, c.Volumes = s.From, s.Volumes
 		}
 	}
+	if len(k.copies) == 0 {
+		return sleep
+	}
+	d, err := k.readDisk()
+	if err == nil { // the directory does not exist before the first round, and a round reports other errors
+		sleep = d.nextCheck()
+	}
 	for id, c := range k.copies {
+		if d.exceededBy(c.size(), treecopy.Usage{}) && c.canDropSpare() && c.busy.TryAcquire(1) {
+			running.Go(func() { k.freeSpare(ctx, c) })
+		}
 		s := assigned.VolumeStandbys[id]
 		if s == nil || s.To != m.NodeID || checkActive(assigned, s) != nil {
 			c.cancelRound()
@@ -135,16 +156,25 @@ func (k *Keeper) reconcile(ctx context.Context, m *Member, running *sync.WaitGro
 				c.missing = len(c.Volumes)
 				running.Go(func() { k.discard(ctx, c) })
 			}
-		} else if delay := c.Last.delay(time.Now(), s); delay > 0 {
+			continue
+		}
+		if c.fetch.isDue(s) {
+			c.fetch.images, c.fetch.requested, c.fetch.running = s.Images, s.Requested, true
+			running.Go(func() { k.fetchImages(ctx, m, c, s.Images) })
+		}
+		delay := c.Last.delay(time.Now(), s)
+		if d.isFullWith(c.size()) { // only a round can prove that the copy is dispensable
+			delay = min(delay, time.Until(c.Last.Ended.Add(fullRetry)))
+		}
+		if delay > 0 {
 			sleep = min(sleep, delay)
 		} else if c.takers == 0 && c.busy.TryAcquire(1) {
 			roundCtx, cancel := context.WithCancel(ctx)
 			c.cancelRound = cancel
-			running.Go(func() { k.fetchImages(ctx, m, c, s.Images) })
 			running.Go(func() {
 				defer k.release(c)
 				defer cancel()
-				k.runRound(roundCtx, &round{Keeper: k, node: m, c: c, standby: s})
+				k.runRound(roundCtx, k.newRound(m, c, s, assigned.Cluster))
 			})
 		}
 	}
@@ -185,7 +215,8 @@ type attempt struct {
 	Error         string
 }
 
-// The delay after a failure starts at retryMin, and grows up to the interval. retryMax applies if no task was paused.
+// The delay after a failure starts at retryMin, and grows up to the interval. retryMax applies to cheap failures,
+// which have paused no task and filled no disk.
 const (
 	retryMin = 2 * time.Second
 	retryMax = 5 * time.Minute
@@ -222,7 +253,7 @@ func (a attempt) delay(now time.Time, s *api.VolumeStandby) time.Duration {
 		return a.Ended.Add(s.Interval << min(a.Failures-1, 2)).Sub(now)
 	}
 	backoff := min(retryMin<<(2*min(a.Failures-1, 10)), max(s.Interval, 4*retryMin))
-	if !a.MayHavePaused {
+	if !a.MayHavePaused && a.Failure != api.StandbyNoSpace {
 		backoff = min(backoff, retryMax)
 	}
 	return a.Ended.Add(backoff).Sub(now)
@@ -250,28 +281,6 @@ func (k *Keeper) runRound(ctx context.Context, r *round) {
 	}
 }
 
-// fetchImages runs beside a round, because the data is useful without the images. The next round retries a failure.
-func (k *Keeper) fetchImages(ctx context.Context, m *Member, c *replica, images []api.MoveImage) {
-	if !c.fetching.TryLock() {
-		return
-	}
-	defer c.fetching.Unlock()
-	if slices.Equal(c.fetched, images) || time.Since(c.fetchFailed) < retryMax {
-		return
-	}
-	c.fetched = images
-	for _, image := range images {
-		auth := ""
-		if credentials := m.Assigned().RegistryAuths[image.RegistryAuth]; credentials != nil {
-			auth = credentials.Auth
-		}
-		if err := m.FetchImage(ctx, image.Name, auth); err != nil {
-			c.fetched, c.fetchFailed = nil, time.Now()
-			k.cfg.Logger.Warn("failed to fetch an image for a standby copy", "image", image.Name, "error", err)
-		}
-	}
-}
-
 // Reports describes the node's copies, sorted by ID. k may be nil.
 func (k *Keeper) Reports() (reports []api.StandbyReport) {
 	if k == nil {
@@ -284,9 +293,11 @@ func (k *Keeper) Reports() (reports []api.StandbyReport) {
 		r := api.StandbyReport{
 			ID: id, Volumes: c.Volumes, From: c.From,
 			Requested: c.Last.Requested, Failure: c.Last.Failure, Error: c.Last.Error,
+			FetchingImages: c.fetch.running, ImageError: c.fetch.failure,
 		}
 		if g := c.Generations[c.Newest]; g != nil && c.missing == 0 {
 			r.Time, r.Paused, r.Size = g.Time, g.Paused, g.Usage.Allocated
+			r.Round, r.FirstRound = g.Round, c.FirstRound
 		}
 		if c.damage != nil || c.missing > 0 && c.missing < len(c.Volumes) {
 			cause := cmp.Or(c.damage, c.unusable(errors.New("some of its volumes are missing")))

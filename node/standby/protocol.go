@@ -2,6 +2,7 @@ package standby
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"io"
 
 	"golang.org/x/sys/unix"
+	"golang.org/x/time/rate"
 
 	"shoal/control/api"
 	"shoal/node/freezer"
@@ -39,13 +41,21 @@ type request struct {
 	// Identities belong to the newest generation, and ManifestSizes are in bytes. Both are empty in the first offer.
 	Identities    []identity
 	ManifestSizes []int64
+	// Round belongs to the newest generation.
+	Round uint64 `json:",omitempty"`
+	// Abridged is set from api.StandbyRoundVersion on. The source then abridges the streams and numbers the round.
+	// ManifestSums identifies the manifests, which only follow after the source has replied with UnknownManifests.
+	Abridged     bool     `json:",omitempty"`
+	ManifestSums [][]byte `json:",omitempty"`
 }
 
 type reply struct {
 	contents
 	// Unchanged is set if the volumes matched the manifests at Time. No streams follow.
 	Unchanged bool
-	Failure   *roundError
+	// UnknownManifests is set if the source needs the manifests. The reply contains nothing else.
+	UnknownManifests bool `json:",omitempty"`
+	Failure          *roundError
 }
 
 // roundError is an error that keeps its class on the way to the target.
@@ -99,6 +109,27 @@ type stream struct {
 func (s stream) Close() error {
 	s.close()
 	return nil
+}
+
+// throttled is a reader with a rate limit in bytes per second.
+type throttled struct {
+	io.Reader
+	wait  func(bytes int) error
+	burst int
+}
+
+// Read implements io.Reader.
+func (t throttled) Read(b []byte) (int, error) {
+	size, err := t.Reader.Read(b[:min(len(b), t.burst)])
+	return size, cmp.Or(t.wait(size), err)
+}
+
+// throttle limits a reader. limit may be nil.
+func throttle(ctx context.Context, r io.Reader, limit *rate.Limiter) io.Reader {
+	if limit == nil {
+		return r
+	}
+	return throttled{r, func(bytes int) error { return limit.WaitN(ctx, bytes) }, limit.Burst()}
 }
 
 // pipe returns the output of write. Close cancels write and waits for it.

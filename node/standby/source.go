@@ -1,7 +1,9 @@
 package standby
 
 import (
+	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -74,7 +76,7 @@ func (k *Keeper) admit(r *http.Request) (*api.VolumeStandby, error) {
 	return s, checkActive(m.Assigned(), s)
 }
 
-// sender is the source's side of one step. The source keeps no state between the steps.
+// sender is the source's side of one step. Between the steps, the source keeps only its manifestCache.
 type sender struct {
 	*Keeper
 	standby *api.VolumeStandby
@@ -90,6 +92,9 @@ func (k *Keeper) serve(ctx context.Context, standby *api.VolumeStandby, in io.Re
 	s := &sender{Keeper: k, standby: standby}
 	defer s.close()
 	err := s.readRequest(in)
+	if errors.Is(err, errUnknownManifest) {
+		return writeMessage(out, reply{UnknownManifests: true})
+	}
 	turn, endTurn := context.WithCancel(ctx)
 	defer endTurn()
 	if err == nil && s.request.Step == stepOffer {
@@ -114,18 +119,42 @@ func (k *Keeper) serve(ctx context.Context, standby *api.VolumeStandby, in io.Re
 		<-turn.Done()
 		return nil
 	}
-	for i, source := range s.sources {
+	for i := range s.sources {
 		w := httputil.NewChunkedWriter(out)
-		if s.request.Step == stepFinal {
-			err = s.captures[i].Send(ctx, w)
+		if s.request.Abridged {
+			err = s.sendAbridged(ctx, w, i)
 		} else {
-			err = treecopy.Send(ctx, w, source.Mountpoint, s.pass(i))
+			err = s.send(ctx, w, i)
 		}
 		if err := errors.Join(err, w.Close()); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func (s *sender) send(ctx context.Context, w io.Writer, i int) error {
+	if s.request.Step == stepFinal {
+		return s.captures[i].Send(ctx, w)
+	}
+	return treecopy.Send(ctx, w, s.sources[i].Mountpoint, s.pass(i))
+}
+
+// sendAbridged sends a volume, and remembers the manifest that the target has afterwards.
+func (s *sender) sendAbridged(ctx context.Context, w io.Writer, i int) error {
+	dir := s.cfg.Volumes.StandbyDir()
+	next, err := durable.Scratch(dir)
+	if err != nil {
+		return err
+	}
+	defer next.Close()
+	changes, sum := pipe(ctx, func(ctx context.Context, w io.Writer) error { return s.send(ctx, w, i) }), sha256.New()
+	defer changes.Close()
+	err = treecopy.Abridge(w, changes, fromStart(s.manifests[i]), io.MultiWriter(treecopy.Guard(next, dir), sum))
+	if err != nil {
+		return err
+	}
+	return s.cache.put(cacheKey{s.standby.ID, i, false}, sum.Sum(nil), next)
 }
 
 // close releases the temporary files. Their errors no longer matter.
@@ -145,9 +174,8 @@ func (s *sender) readRequest(in io.Reader) error {
 	if err != nil {
 		return err
 	}
-	sizes, count := s.request.ManifestSizes, len(s.standby.Volumes)
-	isPass := s.request.Step == stepLive || s.request.Step == stepFinal
-	if valid := isPass && len(sizes) == count || s.request.Step == stepOffer && len(sizes) <= count; !valid {
+	sizes, sums := s.request.ManifestSizes, s.request.ManifestSums
+	if !s.request.matches(len(s.standby.Volumes)) {
 		return errors.New("the request does not match the volumes of the standby copy")
 	}
 	for _, size := range sizes {
@@ -158,7 +186,35 @@ func (s *sender) readRequest(in io.Reader) error {
 	}
 	// Before the end of the request, the target can miss the reply, and net/http does not notice a disconnect.
 	_, drainErr := io.Copy(io.Discard, io.LimitReader(rest, spoolBytesMax))
-	return errors.Join(err, drainErr)
+	err = errors.Join(err, drainErr)
+	for i := 0; i < len(sums) && err == nil; i++ {
+		err = s.cacheManifest(i, sums[i])
+	}
+	return err
+}
+
+// matches reports whether a request is valid for a copy of that many volumes.
+func (r request) matches(volumes int) bool {
+	sizes, sums := len(r.ManifestSizes), len(r.ManifestSums)
+	if sizes > 0 && sums > 0 && sizes != sums {
+		return false
+	}
+	manifests := max(sizes, sums)
+	return (r.Step == stepLive || r.Step == stepFinal) && manifests == volumes ||
+		r.Step == stepOffer && manifests <= volumes
+}
+
+// cacheManifest remembers a manifest of the request. If the request contains only checksums, it finds the manifest.
+func (s *sender) cacheManifest(i int, sum []byte) error {
+	key := cacheKey{s.standby.ID, i, s.request.Step == stepOffer}
+	if i == len(s.manifests) {
+		f, err := s.cache.open(key, sum)
+		if f == nil {
+			return cmp.Or(err, errUnknownManifest)
+		}
+		s.manifests = append(s.manifests, f)
+	}
+	return s.cache.put(key, sum, s.manifests[i])
 }
 
 func (s *sender) storeManifest(in io.Reader, size int64) error {
@@ -181,8 +237,7 @@ func (s *sender) storeManifest(in io.Reader, size int64) error {
 }
 
 func (s *sender) pass(i int) treecopy.Pass {
-	manifest := io.NewSectionReader(s.manifests[i], 0, spoolBytesMax)
-	return treecopy.Pass{Key: s.request.Key, Manifest: manifest, Renames: true}
+	return treecopy.Pass{Key: s.request.Key, Manifest: fromStart(s.manifests[i]), Renames: true}
 }
 
 // prepare completes the reply.
@@ -200,19 +255,43 @@ func (s *sender) prepare(ctx context.Context) (err error) {
 			return err
 		}
 	}
+	if s.request.Step == stepFinal {
+		if !s.reply.Unchanged {
+			if err := s.capture(ctx); err != nil {
+				return err
+			}
+		}
+		return s.numberRound(ctx)
+	}
 	if s.reply.Unchanged {
 		return nil
-	}
-	if s.request.Step == stepFinal {
-		return s.capture(ctx)
 	}
 	for _, source := range s.sources {
 		size, err := treecopy.Measure(ctx, source.Mountpoint)
 		if err != nil {
 			return fmt.Errorf("measure volume %s: %w", source.Name, err)
 		}
+		s.reply.Usage.Bytes += size.Bytes
 		s.reply.Usage.Allocated += size.Allocated
 		s.reply.Usage.Files += size.Files
+	}
+	return nil
+}
+
+// numberRound records the round with the volumes after their data was read, and before the target can store that data.
+// An image of the source's disk that lacks any of the data therefore has a lower number than the copy.
+func (s *sender) numberRound(ctx context.Context) error {
+	if !s.request.Abridged {
+		return nil // after a rollback, the earlier release would not keep the number
+	}
+	s.reply.Round = s.request.Round + 1
+	for _, name := range s.standby.Volumes {
+		s.reply.Round = max(s.reply.Round, s.cfg.Volumes.StandbyRound(name)+1)
+	}
+	for _, name := range s.standby.Volumes {
+		if err := s.cfg.Volumes.RecordStandbyRound(ctx, name, s.reply.Round); err != nil {
+			return err
+		}
 	}
 	return nil
 }
@@ -236,7 +315,8 @@ func (s *sender) identify() (err error) {
 	s.reply.Identities = make([]identity, len(s.sources))
 	copy(s.reply.Identities, s.request.Identities)
 	for i, source := range s.sources {
-		if s.reply.Identities[i], err = identify(source.Volume, s.reply.Identities[i]); err != nil {
+		isOlder := s.cfg.Volumes.StandbyRound(source.Name) < s.request.Round
+		if s.reply.Identities[i], err = identify(source.Volume, s.reply.Identities[i], s.standby, isOlder); err != nil {
 			return err
 		}
 	}

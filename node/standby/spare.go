@@ -9,9 +9,6 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/docker/go-units"
-	"golang.org/x/sys/unix"
-
 	"shoal/internal/durable"
 	"shoal/node/volume/treecopy"
 )
@@ -22,36 +19,110 @@ const unsynced = ".unsynced"
 var errPinned = errors.New("a backup or an export is still reading the older generation of the copy: wait for it, " +
 	"or stop it")
 
-// updateSpare prepares the older generation, calls write, and syncs the result. Even if write fails, the trees that it
-// has not interrupted keep their manifests. The caller holds busy.
-func (k *Keeper) updateSpare(ctx context.Context, c *replica, write func() error) error {
-	spare := 1 - c.Newest
+// sharing says how a round uses the disk. The zero value gives each generation its own files, which a release before
+// api.StandbyRoundVersion requires, because it changes the spare generation in place.
+type sharing struct {
+	shares, expectChanges bool
+	// keepFree is treecopy.Target.KeepFree.
+	keepFree int64
+}
+
+func (s sharing) target(root string) treecopy.Target {
+	return treecopy.Target{Root: root, Shared: s.shares, KeepFree: s.keepFree}
+}
+
+// retireSpare rejects new readers of the spare generation. It fails if the generation has a reader.
+func (k *Keeper) retireSpare(c *replica) error {
 	k.mu.Lock()
-	if c.pins[spare] > 0 {
-		k.mu.Unlock()
+	defer k.mu.Unlock()
+	if c.pins[1-c.Newest] > 0 {
 		return errPinned
 	}
-	c.Generations[spare] = nil
-	k.mu.Unlock()
-	if err := k.save(c, func(*state) {}); err != nil {
+	c.Generations[1-c.Newest] = nil
+	return nil
+}
+
+// updateSpare prepares the older generation, calls write, and syncs the result. Even if write fails, the trees that it
+// has not interrupted keep their manifests. The caller holds busy.
+func (k *Keeper) updateSpare(ctx context.Context, c *replica, how sharing, write func() error) error {
+	err := k.retireSpare(c)
+	if err == nil && c.Shared && !how.shares {
+		err = k.dropSpare(c)
+	}
+	if err != nil {
+		return err
+	}
+	catchUp := how.shares && c.Generations[c.Newest] != nil && !c.CaughtUp
+	if err := k.save(c, func(s *state) { s.Shared, s.CaughtUp = how.shares, s.CaughtUp && how.shares }); err != nil {
 		return err
 	}
 	var failed error
-	err := treecopy.WriteAndSync(c.dir, func() error {
+	err = treecopy.WriteAndSync(c.dir, func() error {
+		if err := os.RemoveAll(filepath.Join(c.dir, deletedDir)); err != nil { // a crash may have left it
+			return err
+		}
 		for i, name := range c.Volumes {
-			if err := c.prepareSpare(ctx, i); err != nil {
+			var err error
+			if catchUp {
+				err = c.catchUp(ctx, i, how)
+			} else {
+				err = c.prepareSpare(ctx, i)
+			}
+			if err != nil {
 				return fmt.Errorf("prepare the copy of volume %s: %w", name, err)
+			}
+		}
+		if catchUp {
+			if err := k.save(c, func(s *state) { s.CaughtUp = true }); err != nil {
+				return err
 			}
 		}
 		failed = write()
 		return ctx.Err() // a failover must not wait for the sync
 	})
 	for i := range c.Volumes {
-		if manifest := c.manifest(spare, i); err == nil && exists(manifest+unsynced) {
+		if manifest := c.manifest(1-c.Newest, i); err == nil && exists(manifest+unsynced) {
 			err = durable.Rename(manifest+unsynced, manifest)
 		}
 	}
 	return cmp.Or(failed, err)
+}
+
+// catchUp makes a volume of the older generation equal to the newest, so that no change crosses the network twice.
+func (c *replica) catchUp(ctx context.Context, volume int, how sharing) error {
+	if err := c.clearManifest(volume); err != nil {
+		return err
+	}
+	tree := c.tree(1-c.Newest, volume)
+	if err := os.MkdirAll(tree, 0o755); err != nil {
+		return err
+	}
+	if err := how.target(tree).Share(ctx, c.tree(c.Newest, volume), how.expectChanges); err != nil {
+		return err
+	}
+	return c.inheritManifest(ctx, volume)
+}
+
+// clearManifest removes the manifests of a volume of the older generation, before its tree changes.
+func (c *replica) clearManifest(volume int) error {
+	manifest := c.manifest(1-c.Newest, volume)
+	return errors.Join(os.MkdirAll(filepath.Dir(c.tree(1-c.Newest, volume)), 0o701), os.RemoveAll(manifest+unsynced),
+		os.RemoveAll(manifest), durable.SyncDir(filepath.Dir(manifest)))
+}
+
+// inheritManifest describes a volume of the older generation that equals the newest. The newest generation's manifest
+// contains the source's timestamps, so the source need not read unchanged files.
+func (c *replica) inheritManifest(ctx context.Context, volume int) error {
+	if newest := c.manifest(c.Newest, volume); exists(newest) {
+		return os.Link(newest, c.manifest(1-c.Newest, volume)+unsynced)
+	}
+	return c.rebuildManifest(ctx, volume)
+}
+
+func (c *replica) rebuildManifest(ctx context.Context, volume int) error {
+	return writeManifest(c.manifest(1-c.Newest, volume)+unsynced, func(w io.Writer) error {
+		return treecopy.Rebuild(ctx, c.tree(1-c.Newest, volume), c.tree(c.Newest, volume), c.Key, w)
+	})
 }
 
 // prepareSpare gives a volume of the older generation a tree and an unsynced manifest, without using the network.
@@ -63,21 +134,19 @@ func (c *replica) prepareSpare(ctx context.Context, volume int) error {
 	if exists(tree) && exists(manifest) {
 		return durable.Rename(manifest, manifest+unsynced)
 	}
-	err := errors.Join(os.MkdirAll(filepath.Dir(tree), 0o701), os.RemoveAll(manifest),
-		durable.SyncDir(filepath.Dir(manifest)))
-	if err == nil && !exists(tree) && c.Generations[c.Newest] != nil {
-		if err = seed(ctx, c.tree(c.Newest, volume), tree); err == nil && exists(c.manifest(c.Newest, volume)) {
-			// That manifest contains the source's timestamps, so the source need not read unchanged files.
-			return os.Link(c.manifest(c.Newest, volume), manifest+unsynced)
-		}
-	}
-	if err == nil {
-		err = os.MkdirAll(tree, 0o755)
-	}
-	if err != nil {
+	if err := c.clearManifest(volume); err != nil {
 		return err
 	}
-	return writeManifest(manifest+unsynced, func(w io.Writer) error { return treecopy.Rebuild(ctx, tree, c.Key, w) })
+	if !exists(tree) && c.Generations[c.Newest] != nil {
+		if err := seed(ctx, c.tree(c.Newest, volume), tree); err != nil {
+			return err
+		}
+		return c.inheritManifest(ctx, volume)
+	}
+	if err := os.MkdirAll(tree, 0o755); err != nil {
+		return err
+	}
+	return c.rebuildManifest(ctx, volume)
 }
 
 // seed copies a tree. It keeps no partial result, because the rest would then be transferred over the network.
@@ -109,38 +178,4 @@ func writeManifest(path string, write func(io.Writer) error) error {
 		return err
 	}
 	return os.Rename(f.Name(), path)
-}
-
-// checkSpace checks that the older generation can grow to the given size. The first round requires the space for both
-// generations, because a copy that cannot be updated is better placed on another node.
-func (k *Keeper) checkSpace(ctx context.Context, c *replica, size treecopy.Usage) (err error) {
-	var have treecopy.Usage
-	if spare := 1 - c.Newest; exists(c.root(spare)) {
-		if g := c.Generations[spare]; g != nil {
-			have = g.Usage
-		} else if have, err = treecopy.Measure(ctx, c.root(spare)); err != nil {
-			return err
-		}
-	}
-	if c.Generations[c.Newest] == nil {
-		size.Allocated, size.Files = 2*size.Allocated, 2*size.Files
-	}
-	need := treecopy.Usage{Allocated: size.Allocated - have.Allocated, Files: size.Files - have.Files}
-	var fs unix.Statfs_t
-	if err := errors.Join(durable.MkdirAll(c.dir, 0o700), unix.Statfs(c.dir, &fs)); err != nil {
-		return err
-	}
-	limit := int64(k.cfg.DiskLimit)
-	if exceeds(limit, size.Allocated, need.Allocated, int64(fs.Bavail)*fs.Bsize, int64(fs.Blocks)*fs.Bsize) ||
-		exceeds(limit, size.Files, need.Files, int64(fs.Ffree), int64(fs.Files)) {
-		return fmt.Errorf("%w: the copy needs another %s and %d inodes, which would fill the disk to more than %d%%",
-			unix.ENOSPC, units.HumanSize(float64(max(need.Allocated, 0))), max(need.Files, 0), limit)
-	}
-	return treecopy.CheckSpace(c.dir, need)
-}
-
-// exceeds reports whether the growth of a copy fills a disk beyond limit percent. It exempts a copy whose size is below
-// 1% of the disk, because losing its protection would gain little space.
-func exceeds(limit, size, growth, free, total int64) bool {
-	return limit > 0 && total > 0 && growth > 0 && size > total/100 && free-growth < total/100*(100-limit)
 }

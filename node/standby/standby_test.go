@@ -21,7 +21,8 @@ import (
 func TestRoundsUpdateRemoteAndLocalCopies(t *testing.T) {
 	for _, to := range []string{"target", "source"} {
 		p := newPair(t, to)
-		for _, content := range []string{"first", "second", "third"} {
+		for i, content := range []string{"first", "second", "third", "fourth", "fifth", "sixth"} {
+			p.version = api.StandbyRoundVersion - 1 + i/3
 			p.must(p.write("data", "file", content))
 			p.round("")
 			p.expect(p.open(), content)
@@ -288,20 +289,6 @@ func TestScheduleOfNewVolumes(t *testing.T) {
 		}
 		if got := max(tc.last.delay(now, s), 0); got != tc.want {
 			t.Errorf("%s: got %s, want %s", name, got, tc.want)
-		}
-	}
-}
-
-func TestCopyStaysBelowTheDiskLimit(t *testing.T) {
-	for _, tc := range []struct {
-		limit, size, growth, free int64
-		want                      bool
-	}{
-		{90, 200, 100, 200, false}, {90, 200, 101, 200, true}, {0, 200, 101, 200, false},
-		{90, 200, 0, 60, false}, {90, 5, 5, 60, false},
-	} {
-		if exceeds(tc.limit, tc.size, tc.growth, tc.free, 1000) != tc.want {
-			t.Errorf("wrong result for %+v", tc)
 		}
 	}
 }

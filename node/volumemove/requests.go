@@ -133,7 +133,7 @@ func (m *Mover) ExportStandby(ctx context.Context, w io.Writer, nodeID, standbyI
 		return api.Errorf(api.NotFound, "the standby copy does not contain volume %.255s", name)
 	}
 	m.logger.Info("exporting a standby copy", "volume", name)
-	return treecopy.Export(ctx, w, v.Dir, func() error {
+	return treecopy.Export(ctx, w, v.Dir, v.Twin, func() error {
 		if _, err := os.Stat(v.Dir); err != nil {
 			return api.Errorf(api.Conflict, "a failover activated volume %s during the export: %w", name, err)
 		}
@@ -162,7 +162,7 @@ func (m *Mover) export(ctx context.Context, w io.Writer, name string, live bool)
 		return inUse
 	}
 	m.logger.Info("exporting a volume", "volume", name)
-	return treecopy.Export(ctx, w, source.Mountpoint, func() error {
+	return treecopy.Export(ctx, w, source.Mountpoint, "", func() error {
 		switch {
 		case !m.volumes.Has(name):
 			return api.Errorf(api.Conflict, "volume %s was removed or moved during the export", name)

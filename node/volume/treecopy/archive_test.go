@@ -19,7 +19,7 @@ import (
 func export(t *testing.T, root string) []byte {
 	t.Helper()
 	var archive bytes.Buffer
-	must(t, Export(t.Context(), &archive, root, func() error { return nil }))
+	must(t, Export(t.Context(), &archive, root, "", func() error { return nil }))
 	return archive.Bytes()
 }
 
@@ -100,7 +100,7 @@ func TestFailedExportCannotBeImported(t *testing.T) {
 	source := t.TempDir()
 	must(t, writeAt(filepath.Join(source, "a"), noise(1, 2*bufferBytes), 0))
 	var archive bytes.Buffer
-	if err := Export(t.Context(), &archive, source, func() error { return os.ErrExist }); !errors.Is(err, os.ErrExist) {
+	if err := Export(t.Context(), &archive, source, "", func() error { return os.ErrExist }); !errors.Is(err, os.ErrExist) {
 		t.Fatal(err)
 	}
 	if err := importAll(t, &archive, t.TempDir()); !errors.Is(err, errTruncated) {

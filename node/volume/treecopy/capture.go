@@ -151,7 +151,7 @@ func (c *Capture) Send(ctx context.Context, w io.Writer) error {
 	s.out.Reset(struct{ io.Writer }{w}) // a ReadFrom method of w would bypass the buffer
 	s.workers = 1
 	if !c.taken {
-		return s.report(errors.New("the capture is incomplete or was already sent"))
+		return s.out.report(errors.New("the capture is incomplete or was already sent"))
 	}
 	c.taken = false
 	stream, gaps, position := c.stream.from(0), newDecoder(c.gaps.from(0)), int64(0)
@@ -165,11 +165,11 @@ func (c *Capture) Send(ctx context.Context, w io.Writer) error {
 		}
 		position = gap.position
 		if err := cmp.Or(c.fillGap(ctx, gap), context.Cause(ctx)); err != nil {
-			return s.report(err)
+			return s.out.report(err)
 		}
 	}
 	if gaps.kind != frameEnd {
-		return s.report(gaps.unexpected())
+		return s.out.report(gaps.unexpected())
 	}
 	_, err := io.Copy(s.out, stream)
 	return cmp.Or(err, s.out.Flush())

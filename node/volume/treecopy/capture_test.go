@@ -59,7 +59,7 @@ func (c *copier) interrupt(t fataler, percent int) {
 	if err := Receive(&stream, c.target, io.Discard, &Progress{}); !errors.Is(err, io.ErrUnexpectedEOF) {
 		t.Fatalf("the interrupted pass returned %v", err)
 	}
-	must(t, Rebuild(c.t.Context(), c.target, c.nextPass().Key, &manifest))
+	must(t, Rebuild(c.t.Context(), c.target, "", c.nextPass().Key, &manifest))
 	c.manifest = manifest.Bytes()
 }
 

@@ -2,9 +2,10 @@
 // extended attributes, symbolic links, hard links, holes and special files. It skips sockets.
 //
 // Send and Receive copy a tree in several passes, and each pass transfers only what has changed. A Capture stores a
-// pass locally while the writers are frozen. Export and Import use the tar format. Memory use does not depend on the
-// size of the files. It grows only with the largest directory and with the number of files whose hard links have not
-// all been visited.
+// pass locally while the writers are frozen, and Abridge removes the unchanged files from its stream. Share lets two
+// copies use the same disk space. Export and Import use the tar format. Memory use does not depend on the size of the
+// files. It grows only with the largest directory and with the number of files whose hard links have not all been
+// visited.
 //
 // A container can change the source during a copy, and a stream can be malicious. The package therefore never follows a
 // symbolic link, and never opens a device or a named pipe.

@@ -20,11 +20,11 @@ var tarTypes = map[byte]uint32{
 }
 
 // Export writes the tree at root as a PAX tar archive. Holes are written as zeros. verify is called after the last
-// file. If it fails, the archive has no end marker, so Import rejects it.
-func Export(ctx context.Context, w io.Writer, root string, verify func() error) error {
+// file. If it fails, the archive has no end marker, so Import rejects it. twin is "" or the other tree of Share.
+func Export(ctx context.Context, w io.Writer, root, twin string, verify func() error) error {
 	buffered := bufio.NewWriterSize(w, bufferBytes)
 	archive, buffer := tar.NewWriter(buffered), make([]byte, max(bufferBytes, xattrSizeMax))
-	err := walk(ctx, root, func(f *sourceFile) error {
+	files := walker{twin: twin, visit: func(f *sourceFile) error {
 		if err := f.load(buffer); err != nil {
 			return err
 		}
@@ -32,7 +32,8 @@ func Export(ctx context.Context, w io.Writer, root string, verify func() error) 
 			return pathError("export", f.path, err)
 		}
 		return exportContent(ctx, archive, f, buffer)
-	})
+	}}
+	err := files.walk(ctx, root)
 	if err == nil {
 		err = verify()
 	}

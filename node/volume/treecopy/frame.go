@@ -22,6 +22,8 @@ const (
 	frameRemove = 'r'
 	// frameRename is the old and the new path of a file. It requires Pass.Renames.
 	frameRename = 'n'
+	// frameRun stands for consecutive unchanged files. Only Abridge writes it.
+	frameRun = 'u'
 	// frameError is the message of the error that stopped the sender.
 	frameError = 'x'
 	frameEnd   = '.'
@@ -97,6 +99,22 @@ func (e *encoder) header(h *header) error {
 		b = appendString(appendString(b, name), value)
 	}
 	return e.write(b)
+}
+
+// listed writes a header to a manifest, which omits the extended attributes.
+func (e *encoder) listed(h *header) error {
+	listed := *h
+	listed.xattrs = nil
+	return e.header(&listed)
+}
+
+// report writes an error to the stream, and returns the error.
+func (e *encoder) report(err error) error {
+	if err != nil {
+		// The receiver also fails if it cannot read this frame.
+		_ = errors.Join(e.text(frameError, fmt.Sprintf("%.4096s", err)), e.Flush()) //nolint:errcheck // See above.
+	}
+	return err
 }
 
 func (e *encoder) chunk(kind byte, c chunk) error {
@@ -215,6 +233,16 @@ func (d *decoder) header() *header {
 	}
 	d.advance()
 	return h
+}
+
+// paths reads the content of frameRemove or frameRename, and starts the next frame.
+func (d *decoder) paths() (from, to string) {
+	renamed := d.kind == frameRename
+	if from = d.string(maxPathBytes); renamed {
+		to = d.string(maxPathBytes)
+	}
+	d.advance()
+	return from, to
 }
 
 // chunk reads the content of frameKeep or frameData, and starts the next frame. data receives the bytes of frameData,

@@ -15,6 +15,7 @@ type Progress struct {
 
 type receiver struct {
 	in       *decoder
+	previous *decoder
 	manifest *encoder
 	tree     *tree
 	progress *Progress
@@ -25,34 +26,50 @@ type receiver struct {
 	pendingOffset int64
 }
 
-// Receive applies one pass of Send to the tree at root, and writes the manifest for the next pass. It does not sync the
-// files. After an error, the tree matches no manifest until Rebuild writes a new manifest.
-func Receive(r io.Reader, root string, manifest io.Writer, progress *Progress) (err error) {
-	t, err := openTree(root)
+// Target is a tree that receives a copy.
+type Target struct {
+	Root string
+	// Previous is the tree's manifest. Only a stream of Abridge requires it.
+	Previous io.Reader
+	// Shared is set if another tree may have links to the files. Such a file is copied before it changes.
+	Shared bool
+	// KeepFree is the disk space in bytes that must remain free, if that is more than the usual reserve.
+	KeepFree int64
+}
+
+func (t Target) open() (*tree, error) {
+	opened, err := openTree(t.Root)
+	if err == nil {
+		opened.unshares, opened.space.keepFree = t.Shared, t.KeepFree
+	}
+	return opened, err
+}
+
+// Receive is Target.Receive for a tree that shares no files.
+func Receive(r io.Reader, root string, manifest io.Writer, progress *Progress) error {
+	return Target{Root: root}.Receive(r, manifest, progress)
+}
+
+// Receive applies one pass of Send to the tree, and writes the manifest for the next pass. It does not sync the files.
+// After an error, the tree matches no manifest until Rebuild writes a new manifest.
+func (t Target) Receive(r io.Reader, manifest io.Writer, progress *Progress) (err error) {
+	files, err := t.open()
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, t.close()) }()
-	rc := receiver{in: newDecoder(r), manifest: newEncoder(manifest), tree: t, progress: progress,
-		data: make([]byte, chunkBytesMax), pending: make([]byte, 0, bufferBytes)}
+	defer func() { err = errors.Join(err, files.close()) }()
+	rc := receiver{in: newDecoder(r), previous: newDecoder(t.Previous), manifest: newEncoder(manifest), tree: files,
+		progress: progress, data: make([]byte, chunkBytesMax), pending: make([]byte, 0, bufferBytes)}
 	for err == nil {
 		switch rc.in.kind {
 		case frameEnd:
 			return rc.manifest.end()
 		case frameHeader:
 			err = rc.receiveFile(rc.in.header())
-		case frameRemove:
-			path := rc.in.string(maxPathBytes)
-			if err = rc.in.err; err == nil {
-				err = t.remove(path)
-			}
-			rc.in.advance()
-		case frameRename:
-			from, to := rc.in.string(maxPathBytes), rc.in.string(maxPathBytes)
-			if err = rc.in.err; err == nil {
-				err = t.rename(from, to)
-			}
-			rc.in.advance()
+		case frameRun:
+			err = rc.receiveRun()
+		case frameRemove, frameRename:
+			err = rc.receivePaths()
 		default:
 			err = rc.in.unexpected()
 		}
@@ -60,13 +77,23 @@ func Receive(r io.Reader, root string, manifest io.Writer, progress *Progress) (
 	return err
 }
 
+func (rc *receiver) receivePaths() error {
+	renamed := rc.in.kind == frameRename
+	switch from, to := rc.in.paths(); {
+	case rc.in.err != nil:
+		return rc.in.err
+	case renamed:
+		return rc.tree.rename(from, to)
+	default:
+		return rc.tree.remove(from)
+	}
+}
+
 func (rc *receiver) receiveFile(h *header) error {
 	if rc.in.err != nil {
 		return rc.in.err
 	}
-	listed := *h
-	listed.xattrs = nil
-	if err := rc.manifest.header(&listed); err != nil {
+	if err := rc.manifest.listed(h); err != nil {
 		return err
 	}
 	switch {

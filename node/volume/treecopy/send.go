@@ -5,8 +5,6 @@ import (
 	"context"
 	"crypto/aes"
 	"crypto/cipher"
-	"errors"
-	"fmt"
 	"io"
 	"runtime"
 	"strings"
@@ -50,6 +48,7 @@ type sender struct {
 	oldList chunkList
 	// manifestOnly makes the sender write a manifest instead of a stream.
 	manifestOnly bool
+	twin         string
 	// workers is the number of CPUs that the pass uses.
 	workers int
 	blocks  [2 * workersMax]block
@@ -80,24 +79,15 @@ func Send(ctx context.Context, w io.Writer, root string, p Pass) (err error) {
 	if err == nil {
 		err = s.send(ctx, root, p.Manifest)
 	}
-	return s.report(err)
+	return s.out.report(err)
 }
 
 // Rebuild writes the manifest of a tree that no process changes, such as the result of an interrupted Receive. The next
-// pass reads all files of the source, and transfers only the differences.
-func Rebuild(ctx context.Context, root string, key Key, manifest io.Writer) error {
+// pass reads all files of the source, and transfers only the differences. twin is "" or the other tree of Share.
+func Rebuild(ctx context.Context, root, twin string, key Key, manifest io.Writer) error {
 	s := newSender(manifest, Pass{Key: key})
-	s.manifestOnly = true
+	s.manifestOnly, s.twin = true, twin
 	return s.send(ctx, root, nil)
-}
-
-// report writes an error to the stream, and returns the error.
-func (s *sender) report(err error) error {
-	if err != nil {
-		// The receiver also fails if it cannot read this frame.
-		_ = errors.Join(s.out.text(frameError, fmt.Sprintf("%.4096s", err)), s.out.Flush())
-	}
-	return err
 }
 
 func (s *sender) send(ctx context.Context, root string, manifest io.Reader) error {
@@ -105,7 +95,7 @@ func (s *sender) send(ctx context.Context, root string, manifest io.Reader) erro
 	if err := s.nextOld(); err != nil {
 		return err
 	}
-	w := walker{workers: s.workers, visit: func(f *sourceFile) error { return s.sendFile(ctx, f) }}
+	w := walker{workers: s.workers, twin: s.twin, visit: func(f *sourceFile) error { return s.sendFile(ctx, f) }}
 	if err := w.walk(ctx, root); err != nil {
 		return err
 	}

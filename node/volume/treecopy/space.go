@@ -2,6 +2,7 @@ package treecopy
 
 import (
 	"fmt"
+	"io"
 
 	"github.com/docker/go-units"
 	"golang.org/x/sys/unix"
@@ -18,12 +19,17 @@ const (
 )
 
 // CheckSpace returns an error that wraps unix.ENOSPC unless the file system of dir has room for a copy of this size.
-func CheckSpace(dir string, need Usage) error {
+func CheckSpace(dir string, need Usage) error { return checkSpace(dir, need, 0) }
+
+// Reserve returns the bytes that every copy leaves free on a file system of the given size.
+func Reserve(size int64) int64 { return min(size/20, reserveMax) }
+
+func checkSpace(dir string, need Usage, keepFree int64) error {
 	var fs unix.Statfs_t
 	if err := unix.Statfs(dir, &fs); err != nil {
 		return fmt.Errorf("read the free disk space: %w", err)
 	}
-	free, reserve := int64(fs.Bavail)*fs.Bsize, min(int64(fs.Blocks)*fs.Bsize/20, reserveMax)
+	free, reserve := int64(fs.Bavail)*fs.Bsize, max(Reserve(int64(fs.Blocks)*fs.Bsize), keepFree)
 	if fs.Blocks > 0 && need.Allocated > free-reserve {
 		return fmt.Errorf("%w: the copy needs %s, and the disk has %s free, of which %s is kept in reserve",
 			unix.ENOSPC, units.HumanSize(float64(need.Allocated)), units.HumanSize(float64(free)),
@@ -38,7 +44,8 @@ func CheckSpace(dir string, need Usage) error {
 
 // spaceGuard stops a copy before it fills the file system.
 type spaceGuard struct {
-	dir string
+	dir      string
+	keepFree int64
 	// allowed is how many bytes may be written before the next check.
 	allowed int
 }
@@ -48,10 +55,26 @@ func (g *spaceGuard) use(bytes int) error {
 		return nil
 	}
 	g.allowed = checkBytes
-	if CheckSpace(g.dir, Usage{Allocated: checkBytes, Files: checkBytes / inodeBytes}) != nil {
+	if checkSpace(g.dir, Usage{Allocated: checkBytes, Files: checkBytes / inodeBytes}, g.keepFree) != nil {
 		return fmt.Errorf("%w: the disk is nearly full", unix.ENOSPC)
 	}
 	return nil
+}
+
+// Guard returns a writer for a file in dir that fails before it fills the file system.
+func Guard(file io.Writer, dir string) io.Writer { return &guardedWriter{file, spaceGuard{dir: dir}} }
+
+type guardedWriter struct {
+	file  io.Writer
+	space spaceGuard
+}
+
+// Write implements io.Writer.
+func (w *guardedWriter) Write(data []byte) (int, error) {
+	if err := w.space.use(len(data)); err != nil {
+		return 0, err
+	}
+	return w.file.Write(data)
 }
 
 // WriteAndSync calls write, and then writes all data of the file system that contains dir to the disk.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"strings"
 	"time"
@@ -18,6 +19,9 @@ type tree struct {
 	dirs   []openDir
 	space  spaceGuard
 	buffer []byte
+	// unshares is set if regular files with several links must not change. compared is the buffer of copyFrom.
+	unshares bool
+	compared []byte
 	// implied is nil unless the files come from a tar archive.
 	implied *impliedDirs
 }
@@ -207,6 +211,8 @@ type targetFile struct {
 	name    string
 	// unflushed counts the bytes whose writeback has not been started.
 	unflushed int
+	// shared describes the file while it has other links, and must therefore be copied before it changes.
+	shared *unix.Stat_t
 }
 
 // openFile creates a regular file, or opens an existing one if create is false.
@@ -215,7 +221,7 @@ func (t *tree) openFile(e *entry, create bool) (*targetFile, error) {
 	if err != nil {
 		return nil, err
 	}
-	flags := unix.O_WRONLY | unix.O_NOFOLLOW | unix.O_CLOEXEC
+	flags := unix.O_RDWR | unix.O_NOFOLLOW | unix.O_CLOEXEC
 	var st unix.Stat_t
 	if create {
 		flags, err = flags|unix.O_CREAT|unix.O_EXCL, t.space.use(inodeBytes)
@@ -224,6 +230,9 @@ func (t *tree) openFile(e *entry, create bool) (*targetFile, error) {
 		err = errors.New("not a regular file")
 	}
 	f := &targetFile{tree: t, entry: e, dir: dir, name: name}
+	if t.unshares && st.Nlink > 1 {
+		flags, f.shared = unix.O_RDONLY|unix.O_NOFOLLOW|unix.O_CLOEXEC, &st
+	}
 	if err == nil {
 		f.fd, err = unix.Openat(dir, name, flags, 0o600)
 	}
@@ -235,7 +244,7 @@ func (t *tree) openFile(e *entry, create bool) (*targetFile, error) {
 const writebackBytes = 8 << 20
 
 func (f *targetFile) writeAt(data []byte, offset int64) error {
-	err := f.tree.space.use(len(data))
+	err := cmp.Or(f.unshare(), f.tree.space.use(len(data)))
 	f.unflushed += len(data)
 	for err == nil && len(data) > 0 {
 		var written int
@@ -251,8 +260,11 @@ func (f *targetFile) writeAt(data []byte, offset int64) error {
 
 // punchHole discards the data between two offsets.
 func (f *targetFile) punchHole(start, end int64) error {
-	if start >= end {
+	if start >= end || f.isSharedHole(start, end) {
 		return nil
+	}
+	if err := f.unshare(); err != nil {
+		return err
 	}
 	const mode = unix.FALLOC_FL_PUNCH_HOLE | unix.FALLOC_FL_KEEP_SIZE
 	return pathError("punch a hole in", f.entry.path, unix.Fallocate(f.fd, mode, start, end-start))
@@ -260,6 +272,12 @@ func (f *targetFile) punchHole(start, end int64) error {
 
 // truncate discards the data after an offset.
 func (f *targetFile) truncate(offset int64) error {
+	if f.isSharedHole(offset, math.MaxInt64) {
+		return nil // finish corrects the size
+	}
+	if err := f.unshare(); err != nil {
+		return err
+	}
 	return pathError("truncate", f.entry.path, unix.Ftruncate(f.fd, offset))
 }
 
@@ -268,8 +286,13 @@ func (f *targetFile) finish(resize bool, writeErr error) error {
 	if writeErr != nil {
 		return errors.Join(writeErr, unix.Close(f.fd))
 	}
-	var err error
-	if resize {
+	if f.shared != nil {
+		if same, err := f.hasMetadata(); same || err != nil {
+			return pathError("read", f.entry.path, errors.Join(err, unix.Close(f.fd)))
+		}
+	}
+	err := f.unshare()
+	if err == nil && resize {
 		err = unix.Ftruncate(f.fd, f.entry.size)
 	}
 	if err == nil {

@@ -24,8 +24,8 @@ var errVanished = errors.New("the file was removed or replaced during the copy")
 // sourceFile is a file that walk visits.
 type sourceFile struct {
 	entry
-	inode uint64
-	ctime time.Time
+	inode, links uint64
+	ctime        time.Time
 	// allocated is the disk space that the file uses, in bytes.
 	allocated int64
 
@@ -49,6 +49,11 @@ type walker struct {
 	links map[inodeKey]firstLink
 	// With several workers, the walker reads the metadata of files before their turn. The tree must not change then.
 	workers int
+	// ignoreLinks makes the walker treat each path as a separate file.
+	ignoreLinks bool
+	// twin is "" or a tree that shares files with the walked tree. twinFD is the open directory, or -1.
+	twin   string
+	twinFD int
 }
 
 // walk visits every file below root in the order of comparePaths. It skips a file if visit returns errVanished.
@@ -62,6 +67,11 @@ func (w *walker) walk(ctx context.Context, root string) error {
 		return fmt.Errorf("open %s: %w", root, err)
 	}
 	defer unix.Close(dir)
+	if w.twinFD, err = openTwin(w.twin); err != nil {
+		return err
+	} else if w.twinFD >= 0 {
+		defer unix.Close(w.twinFD)
+	}
 	w.links = map[inodeKey]firstLink{}
 	return w.walkFile(ctx, &listing{fd: dir}, ".", "", &unix.Stat_t{})
 }
@@ -85,7 +95,8 @@ func (w *walker) walkFile(ctx context.Context, siblings *listing, name, filePath
 	if f.fileType() == unix.S_IFSOCK {
 		return nil
 	}
-	key, linked := inodeKey{st.Dev, st.Ino}, st.Nlink > 1 && !f.isDir()
+	key := inodeKey{st.Dev, st.Ino}
+	linked := f.links > 1 && !f.isDir() && !w.ignoreLinks && !w.isLinkedToTwin(f)
 	if linked {
 		f.target, f.hardLink = w.takeLink(key)
 	}
@@ -107,7 +118,7 @@ func (w *walker) walkFile(ctx context.Context, siblings *listing, name, filePath
 	case linked && !f.hardLink && len(w.links) >= maxOpenLinks:
 		return fmt.Errorf("the volume has more than %d files with hard links", maxOpenLinks)
 	case linked && !f.hardLink:
-		w.links[key] = firstLink{filePath, uint64(st.Nlink) - 1}
+		w.links[key] = firstLink{filePath, f.links - 1}
 	}
 	return nil
 }
@@ -190,7 +201,8 @@ func newSourceFile(dir int, name, filePath string, st *unix.Stat_t) *sourceFile 
 			path: filePath, mode: st.Mode, uid: st.Uid, gid: st.Gid, size: st.Size, device: st.Rdev,
 			atime: time.Unix(st.Atim.Unix()), mtime: time.Unix(st.Mtim.Unix()),
 		},
-		inode: st.Ino, ctime: time.Unix(st.Ctim.Unix()), allocated: st.Blocks * 512, dir: dir, name: name, fd: -1,
+		inode: st.Ino, links: uint64(st.Nlink), ctime: time.Unix(st.Ctim.Unix()), allocated: st.Blocks * 512,
+		dir: dir, name: name, fd: -1,
 	}
 }
 

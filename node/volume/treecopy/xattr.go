@@ -13,6 +13,9 @@ import (
 // xattrSizeMax is the kernel's limit for one value and for the list of names.
 const xattrSizeMax = 64 << 10
 
+// selinuxLabel is an attribute that SELinux gives every file, and that cannot be removed.
+const selinuxLabel = "security.selinux"
+
 // isInternalXattr reports whether an attribute is a detail of one file system, and must not be copied or removed. XFS
 // shows root each POSIX ACL a second time in its own format, and both names disappear when one is removed. Other file
 // systems reject the compression setting of Btrfs.
@@ -86,8 +89,7 @@ func (f xattrFile) write(values map[string]string, buffer []byte) error {
 		return err
 	}
 	for _, name := range names {
-		// SELinux labels every file, and does not allow removing the label.
-		if _, keep := values[name]; keep || name == "security.selinux" {
+		if _, keep := values[name]; keep || name == selinuxLabel {
 			continue
 		}
 		if f.path != "" {
