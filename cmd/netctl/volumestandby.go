@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/url"
 	"slices"
 	"strings"
@@ -13,6 +14,7 @@ import (
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/go-units"
+	dockerclient "github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
 	"shoal/cmd/netctl/client"
@@ -26,21 +28,30 @@ import (
 var errNotConfirmed = errors.New("nothing was changed: confirm in a terminal, or pass --yes")
 
 func defaultStandbyCommand(docker command.Cli) *cobra.Command {
-	return &cobra.Command{
-		Use:   "default-standby [INTERVAL|off]",
+	var rate string
+	cmd := &cobra.Command{
+		Use:   "default-standby [OPTIONS] [INTERVAL|off]",
 		Short: "Show or set how often bound volumes are copied to another node",
 		Long: `Show or set how often bound volumes are copied to another node.
 
 INTERVAL is a duration from 1s to 168h. It applies to all services with at most
 one replica and without the label shoal.volume.standby, including existing
-services. Each update of a standby copy pauses the tasks briefly. A copy uses up
-to twice the volume's disk space.
+services. Each update of a standby copy pauses the tasks briefly. A copy uses
+about the volume's disk space. If no other node can keep it, the copy is created
+only for "netctl backup schedule" or by "netctl volume sync".
 
 "off" stops the updates, and deletes no copy. Run this command on a manager.`,
-		Example: `  netctl volume default-standby 15m`,
-		Args:    cli.RequiresMaxArgs(1), ValidArgsFunction: cobra.NoFileCompletions,
+		Example: `  netctl volume default-standby 15m
+
+  # Send at most 5 MiB per second for each copy
+  netctl volume default-standby --rate 5M`,
+		Args: cli.RequiresMaxArgs(1), ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var value string
+			setsRate := cmd.Flags().Changed("rate")
+			if _, err := labels.ParseStandbyRate(rate); setsRate && err != nil {
+				return err
+			}
 			if len(args) > 0 {
 				value = strings.ToLower(input.Trim(args[0]))
 				if _, err := labels.ParseStandby(value); err != nil {
@@ -51,9 +62,31 @@ to twice the volume's disk space.
 					return err
 				}
 			}
+			if setsRate {
+				if err := setDefaultRate(cmd.Context(), docker, rate); err != nil {
+					return err
+				}
+			}
 			return showOrSetDefault(cmd.Context(), docker, labels.DefaultStandby, value, "not set")
 		},
 	}
+	cmd.Flags().StringVar(&rate, "rate", "", `Limit the bytes per second that each copy sends, such as 5M, or "off"`)
+	return cmd
+}
+
+// setDefaultRate sets the swarm's rate limit. An older manager would accept the label, and limit nothing.
+func setDefaultRate(ctx context.Context, docker command.Cli, rate string) error {
+	nodes, err := docker.Client().NodeList(ctx, dockerclient.NodeListOptions{})
+	if err != nil {
+		return err
+	}
+	for _, n := range nodes.Items {
+		if api.VersionOf(n.Description) < labels.StandbyRateVersion {
+			return fmt.Errorf("node %s does not support --rate: run `netctl upgrade`", oneLine(n.Description.Hostname))
+		}
+	}
+	fmt.Fprint(docker.Out(), "rate limit: ")
+	return showOrSetDefault(ctx, docker, labels.DefaultStandbyRate, strings.ToLower(input.Trim(rate)), "")
 }
 
 func standbyAge(s api.StandbyStatus) string {
@@ -89,39 +122,87 @@ func standbyState(s api.StandbyStatus) string {
 
 func volumeSyncCommand(docker command.Cli) *cobra.Command {
 	var from string
+	var acceptOlder bool
 	cmd := &cobra.Command{
 		Use:   "sync [OPTIONS] VOLUME",
 		Short: "Update the standby copy of a volume now",
 		Long: `Update the standby copy of a volume now.
 
 The command waits until the copy contains every write that was completed before
-the command started. Volumes that share a task are copied together. After
-Ctrl-C, the update continues. Run this command on a manager.`,
+the command started, and until the copy's node has the images of the tasks.
+Volumes that share a task are copied together. On a single server, the command
+creates a local copy, which is then kept up to date. After Ctrl-C, the update
+continues. Run this command on a manager.
+
+If a volume is older than its standby copy, as after the restore of a disk, its
+tasks wait. --accept-older starts them with the older volume, keeps the newer
+copy, and creates another copy. "netctl volume failover" uses the newer copy.`,
 		Example: `  netctl volume sync shop_data`,
 		Args:    cli.ExactArgs(1), ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			query := url.Values{"name": {input.Trim(args[0])}, "from": {from}}
-			s, err := client.StandbySync.Call(cmd.Context(), daemonClient(docker), query)
+			request := maps.Clone(query) // a later request of awaitSync must accept nothing
+			if acceptOlder {
+				request.Set("accept-older", "true")
+			}
+			s, err := client.StandbySync.Call(cmd.Context(), daemonClient(docker), request)
 			if err != nil {
+				return err
+			}
+			if s.ID == "" {
+				_, err = fmt.Fprintln(docker.Out(), "continuing with the older volume, which gets no new standby copy")
 				return err
 			}
 			fmt.Fprintln(docker.Out(), "updating", standbyName(s))
 			if s, err = awaitSync(cmd.Context(), docker, query, s); err != nil {
 				return fmt.Errorf("the standby copy is not up to date: %w", err)
 			}
-			_, err = fmt.Fprintf(docker.Out(), "the copy contains all writes before %s\n", standbyTime(s))
-			return err
+			fmt.Fprintf(docker.Out(), "the copy contains all writes before %s\n", standbyTime(s))
+			return awaitImages(cmd.Context(), docker, query, s)
 		},
 	}
 	cmd.Flags().StringVar(&from, "from", "", fromHelp)
+	cmd.Flags().BoolVar(&acceptOlder, "accept-older", false, "Continue with a volume that is older than its copy")
 	return cmd
 }
 
-// awaitSync waits for the requested round, and returns an error unless it succeeds.
+// awaitSync waits for the requested round, and returns an error unless it succeeds. If the round finds the volumes
+// replaced, it waits for a new copy.
 func awaitSync(
 	ctx context.Context, docker command.Cli, query url.Values, s api.StandbyStatus,
 ) (api.StandbyStatus, error) {
-	for responded := time.Now(); s.Syncing && s.Stopped == "" && !s.SourceDown; {
+	isSyncing := func(s api.StandbyStatus) bool { return s.Syncing }
+	s, err := followStandby(ctx, docker, query, s, isSyncing)
+	if s.Replaced && ctx.Err() == nil {
+		fmt.Fprintf(docker.Err(), "warning: %s: the standby copy %s keeps the earlier data, see `netctl status`\n",
+			oneLine(cmp.Or(s.Error, s.Stopped)), oneLine(s.ID))
+		if s, err = client.StandbySync.Call(ctx, daemonClient(docker), query); err == nil {
+			s, err = followStandby(ctx, docker, query, s, isSyncing)
+		}
+	}
+	return s, err
+}
+
+// awaitImages returns an error unless the copy's node has the images that a failover requires.
+func awaitImages(ctx context.Context, docker command.Cli, query url.Values, s api.StandbyStatus) error {
+	if s.FetchingImages {
+		fmt.Fprintln(docker.Out(), "fetching the images on", oneLine(s.To))
+	}
+	s, err := followStandby(ctx, docker, query, s, func(s api.StandbyStatus) bool { return s.FetchingImages })
+	if err == nil && s.ImageError != "" {
+		err = errors.New(oneLine(s.ImageError))
+	}
+	if err != nil {
+		return fmt.Errorf("the tasks may not start on %s after a failover: %w", oneLine(s.To), err)
+	}
+	return nil
+}
+
+// followStandby polls a copy while it is busy, and returns an error if the copy is then stopped or failing.
+func followStandby(ctx context.Context, docker command.Cli, query url.Values, s api.StandbyStatus,
+	busy func(api.StandbyStatus) bool,
+) (api.StandbyStatus, error) {
+	for responded := time.Now(); busy(s) && s.Stopped == "" && !s.SourceDown; {
 		if err := wait.Sleep(ctx, movePoll); err != nil {
 			return s, err
 		}
@@ -155,6 +236,9 @@ func volumeFailoverCommand(docker command.Cli) *cobra.Command {
 The command shows the age of the copy, prompts for confirmation, and waits until
 the tasks run. The tasks lose the writes since the copy's last update. Volumes
 that share a task fail over together.
+
+The command also replaces a volume that was emptied, or that is older than its
+copy. The node keeps that volume under another name.
 
 Make sure that the lost server is off, because its tasks may still be running.
 No data on that server is deleted. To leave a working node without losing

@@ -56,9 +56,26 @@ func TestSyncReportsTheRequestedRound(t *testing.T) {
 		standbyJSON("s2", ""):                                  "removed or replaced",
 		standbyJSON("s1", `,"Error":"disk full"`):              "not up to date: disk full",
 		standbyJSON("s1", `,"Syncing":true,"SourceDown":true`): "node h1 is down",
+		standbyJSON("s1", `,"ImageError":"no such image"`):     "may not start on h2 after a failover: no such image",
 	} {
 		d.answer = "[" + result + "]"
 		d.expect(t, "volume sync data", "/standbys?from=&name=data", want)
+	}
+}
+
+func TestSyncContinuesWithANewCopy(t *testing.T) {
+	d := &daemon{answers: map[string]string{"sync": standbyJSON("s1", `,"Syncing":true`)}}
+	d.answer = "[" + standbyJSON("s1", `,"Replaced":true,"Error":"volume wal was emptied"`) + "]"
+	d.expect(t, "volume sync --accept-older data", "/standbys?from=&name=data",
+		"warning: volume wal was emptied: the standby copy s1 keeps the earlier data")
+	var syncs []string
+	for _, request := range d.requests {
+		if _, query, found := strings.Cut(request, "/sync?"); found {
+			syncs = append(syncs, query)
+		}
+	}
+	if got := fmt.Sprint(syncs); got != "[accept-older=true&from=&name=data from=&name=data]" {
+		t.Errorf("the rounds were requested as %s", got)
 	}
 }
 
@@ -78,6 +95,11 @@ func TestDefaultStandby(t *testing.T) {
 	d.expect(t, "volume default-standby", "/swarm", "not set\n<nil>")
 	d.expect(t, "volume default-standby 15", "", "is not an interval")
 	d.expect(t, "volume default-standby 15M", "version=0", "15m\n<nil>")
+	d.expect(t, "volume default-standby --rate 5 15m", "", "is not a rate")
+	d.answers["nodes"] = `[{"Description":{"Hostname":"h1"}}]`
+	d.expect(t, "volume default-standby --rate 5M", "/nodes", "node h1 does not support --rate")
+	d.answers["nodes"] = "[]"
+	d.expect(t, "volume default-standby --rate 5M", "/swarm", "rate limit: 5m\nnot set\n<nil>")
 	older := &daemon{status: 404, answer: `{"message":"page not found"}`}
 	older.expect(t, "volume default-standby 15m", "/standbys", "run netctl upgrade")
 }

@@ -104,6 +104,9 @@ var additions = withKinds(map[string]addition{
 	"node.Standbys.FetchingImages": {StandbyRoundVersion, "reports of the images of standby copies"},
 	"node.Standbys.ImageError":     {StandbyRoundVersion, "reports of the images of standby copies"},
 	"volumestandby.Round":          {StandbyRoundVersion, "numbered rounds of standby copies"},
+	"volumestandby.NextRound":      {StandbyRoundVersion, "numbered rounds of standby copies"},
+	"volumestandby.Origins.Moved":  {StandbyRoundVersion, "numbered rounds of standby copies"},
+	"node.OutdatedVolumes":         {StandbyRoundVersion, "numbered rounds of standby copies"},
 	"volumestandby.Rate":           {StandbyRoundVersion, "rate limits of standby copies"},
 	"volumestandby.AcceptShrink":   {StandbyRoundVersion, "standby copies of shrinking volumes"},
 

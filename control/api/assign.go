@@ -92,6 +92,8 @@ type ReportedState struct {
 	VolumeMoveResults []VolumeMoveResult `json:",omitempty"`
 	// Standbys describes the standby copies that the node keeps, sorted by ID.
 	Standbys []StandbyReport `json:",omitempty"`
+	// OutdatedVolumes contains the number of the last round of each volume that is below a VolumeStandby.RoundOf.
+	OutdatedVolumes map[string]uint64 `json:",omitempty"`
 	// Addresses contains the node's role for each floating address. The elections do not depend on it.
 	Addresses []AddressStatus `json:",omitempty"`
 	// ContainerFailures lists the node's failing standalone containers.
@@ -186,7 +188,7 @@ func nodeForNodes(o Object) Object {
 	out.Capabilities.Conditions, out.Capabilities.Messages = nil, nil                           // only shown to users
 	out.Encryption.SendingEpoch, out.GossipStep, out.VolumeResults, out.Busy = 0, 0, nil, false // only used by managers
 	out.Volumes, out.VolumeMoveResults, out.Standbys, out.Addresses = nil, nil, nil, nil
-	out.ContainerFailures, out.DevicePaths, out.Paths = ContainerFailures{}, nil, nil
+	out.ContainerFailures, out.DevicePaths, out.Paths, out.OutdatedVolumes = ContainerFailures{}, nil, nil, nil
 	out.Capabilities.RemotePort, out.TunnelIdentity.Proof = 0, nil
 	out.ID, out.Meta = n.ID, n.Meta
 	out.Spec = n.Spec

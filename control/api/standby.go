@@ -1,6 +1,7 @@
 package api
 
 import (
+	"slices"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -40,8 +41,11 @@ type VolumeStandby struct {
 	Rate int64 `json:",omitempty"`
 	// AcceptShrink lets rounds continue after the volumes were emptied or have lost most of their data.
 	AcceptShrink bool `json:",omitempty"`
-	// Round is the StandbyReport.Round that the managers have seen last. It tells the source whether it is outdated.
+	// Round is the highest StandbyReport.Round that the managers have seen. It tells the source whether it is outdated.
 	Round uint64 `json:",omitempty"`
+	// NextRound is the number with which the volumes continued after this copy had stopped, or zero. If Round is not
+	// below it, the volumes continued from older data. The copy then never resumes, and only an operator can delete it.
+	NextRound uint64 `json:",omitempty"`
 	// Requested counts the operators' requests for an immediate round.
 	Requested uint64 `json:",omitempty"`
 	// Stopped is the reason why no more rounds run. The target keeps the copy.
@@ -56,6 +60,17 @@ type StandbyOrigin struct {
 	NodeID string
 	// Created is the result of Node.VolumeOrigin. It is zero until the node has reported the volume.
 	Created int64
+	// Moved is set after a move, which starts the numbers of the rounds again.
+	Moved bool `json:",omitempty"`
+}
+
+// RoundOf returns Round if the copy was made from the given volume, and otherwise 0. created is as in StandbyOrigin.
+func (s *VolumeStandby) RoundOf(volume, nodeID string, created int64) uint64 {
+	i, origin := slices.Index(s.Volumes, volume), StandbyOrigin{NodeID: nodeID, Created: created}
+	if s.Discard || s.From != nodeID || i < 0 || i >= len(s.Origins) || s.Origins[i] != origin {
+		return 0
+	}
+	return s.Round
 }
 
 // MaxStandbys is the number of volumes of which one node keeps standby copies. It bounds the node's report.

@@ -41,6 +41,11 @@ type StandbyStatus struct {
 	SourceDown bool
 	// Stopped is the reason why no more rounds run, and Error is the reason why the last round failed.
 	Stopped, Error string `json:",omitempty"`
+	// Replaced is set if the volumes were emptied or replaced. The copy keeps the earlier data, and a new copy follows.
+	Replaced bool `json:",omitempty"`
+	// FetchingImages is set while the copy's node fetches the tasks' images. ImageError is set if that has failed.
+	FetchingImages bool   `json:",omitempty"`
+	ImageError     string `json:",omitempty"`
 }
 
 // VolumeMoveStatus is a move as users see it.

@@ -100,6 +100,9 @@ func (b *board) note(batch store.Batch) {
 		case *api.Service:
 			b.markService(o.ID, o.Spec.Name)
 			b.markSharing(c.Old, c.New)
+			if cluster := b.view.Cluster(); cluster != nil { // for overview.OfSingleServer
+				b.stale[api.KeyOf(cluster)] = true
+			}
 			if old, ok := c.Old.(*api.Service); ok && old.Spec.Labels[api.LabelStack] != o.Spec.Labels[api.LabelStack] {
 				b.moved[api.KeyOf(o)] = true
 			}
@@ -111,6 +114,11 @@ func (b *board) note(batch store.Batch) {
 			}
 			if c.New == nil || old == nil || !sameForAddresses(old, o) {
 				b.markAll(api.KindAddress)
+			}
+			if old != nil && !maps.Equal(old.OutdatedVolumes, o.OutdatedVolumes) {
+				for _, s := range b.view.StandbysByNode(o.ID) {
+					b.markStandby(s)
+				}
 			}
 			for _, r := range o.Standbys {
 				if !reflect.DeepEqual(r, old.StandbyReport(r.ID)) {
@@ -254,7 +262,9 @@ func (b *board) rowsOf(now time.Time, owner api.Key) (rows map[string]any, found
 			return map[string]any{}, overview.OfAddress(now, o, b.view.Nodes())
 		}
 	case *api.Cluster:
-		return map[string]any{}, overview.OfCluster(now, o, b.view.Nodes())
+		found = overview.OfCluster(now, o, b.view.Nodes())
+		found.Problems, found.ReadsNodes = append(found.Problems, overview.OfSingleServer(b.view)...), true
+		return map[string]any{}, found
 	case *api.VolumeStandby:
 		return map[string]any{}, overview.OfStandby(now, b.view, o)
 	case *api.NotifyTarget:

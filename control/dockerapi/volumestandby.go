@@ -8,6 +8,7 @@ import (
 	"shoal/control/api"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/orchestrate/localvolumes"
+	"shoal/control/scheduler"
 	"shoal/control/store"
 )
 
@@ -22,6 +23,7 @@ func (a *API) listStandbys(w http.ResponseWriter, r *http.Request, _ map[string]
 	return wire.WriteJSON(w, http.StatusOK, list)
 }
 
+// syncStandby requests a round. The response has no ID if the request has only accepted an older volume.
 func (a *API) syncStandby(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 	name := r.URL.Query().Get("name")
 	var status api.StandbyStatus
@@ -30,12 +32,14 @@ func (a *API) syncStandby(w http.ResponseWriter, r *http.Request, _ map[string]s
 		if err != nil {
 			return nil, err
 		}
-		s, err := localvolumes.RequestRound(v, name, fromID)
-		if err != nil {
-			return nil, err
+		request := localvolumes.RoundRequest{Volume: name, FromID: fromID, AcceptOlder: wire.Bool(r, "accept-older")}
+		s, ops, err := localvolumes.RequestRound(time.Now(), v, scheduler.Load(v), store.All[*api.VolumeStandby](v),
+			api.NewID, request)
+		status = api.StandbyStatus{}
+		if s != nil {
+			status = localvolumes.StandbyStatus(time.Now(), v, s)
 		}
-		status = localvolumes.StandbyStatus(time.Now(), v, s)
-		return []api.Op{api.Update(s)}, nil
+		return ops, err
 	})
 	if err != nil {
 		return err

@@ -156,7 +156,8 @@ func volumesChanged(c store.Change) bool {
 	before, _ := c.Old.(*api.Node)
 	after, _ := c.New.(*api.Node)
 	return before == nil || after == nil || before.Status.State != after.Status.State ||
-		!reflect.DeepEqual(before.Volumes, after.Volumes) || !maps.Equal(before.Paths, after.Paths)
+		!reflect.DeepEqual(before.Volumes, after.Volumes) || !maps.Equal(before.Paths, after.Paths) ||
+		!maps.Equal(before.OutdatedVolumes, after.OutdatedVolumes)
 }
 
 func (s *reconciler) wakeServicesWithVolumes(nodeID string) {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/control/orchestrate"
 	"shoal/control/orchestrate/localvolumes"
 	"shoal/control/store"
@@ -30,20 +31,26 @@ func (s *reconciler) planVolumeStandbys(d *plannedView, k api.Key) {
 	s.apply(d, k, localvolumes.PlanStandbys(s.now, d.View, s.sched, stored, s.NewID))
 }
 
-// wakeVolumeStandbys ignores tasks, and the report of a round that ends like the previous round.
+// wakeVolumeStandbys ignores tasks, and the report of a round that changed no data and ends like the previous round.
 func (s *reconciler) wakeVolumeStandbys(c store.Change) {
 	switch o := cmp.Or(c.New, c.Old).(type) {
-	case *api.Cluster, *api.VolumeBinding, *api.VolumeMove, *api.VolumeStandby:
+	case *api.Cluster, *api.VolumeBinding, *api.VolumeMove:
 		s.queue.add(allStandbys)
+	case *api.VolumeStandby:
+		s.queue.add(allStandbys)
+		if from := s.Store.View().Node(o.From); from != nil && len(from.OutdatedVolumes) > 0 {
+			s.wakeServicesWithVolumes(o.From)
+		}
 	case *api.Service:
-		if api.UsesNodeStorage(&o.Spec.TaskTemplate) || s.Store.View().HasVolumeClaims(o.Spec.Name) {
+		if api.UsesNodeStorage(&o.Spec.TaskTemplate) || s.Store.View().HasVolumeClaims(o.Spec.Name) ||
+			o.Spec.Labels[labels.Backup] != "" {
 			s.queue.add(allStandbys)
 		}
 	case *api.Node:
 		before, _ := c.Old.(*api.Node)
 		if volumesChanged(c) || !sameForOrchestrators(before, o) ||
 			!slices.EqualFunc(before.Standbys, o.Standbys, func(a, b api.StandbyReport) bool {
-				return a.ID == b.ID && a.Failure == b.Failure && a.Time.IsZero() == b.Time.IsZero()
+				return a.ID == b.ID && a.Failure == b.Failure && a.Round == b.Round && a.Time.IsZero() == b.Time.IsZero()
 			}) {
 			s.queue.add(allStandbys)
 		}

@@ -143,7 +143,7 @@ func TestStandbyCopyTargets(t *testing.T) {
 			m.elect()
 			m.pass(10 * time.Minute)
 			m.expect("data n1>n2 superseded", "data n1>n3 pending")
-			m.expectAfterRounds("data n1>n2 discarded", "data n1>n3")
+			m.expectAfterRounds("data n1>n2 superseded", "data n1>n3")
 			m.revive("n2")
 			m.expectAfterRounds("data n1>n3")
 		},
@@ -195,6 +195,17 @@ func TestStandbyCopyTargets(t *testing.T) {
 			m.deploy(spec)
 			m.expectAfterRounds("data n1>n2", "own n3>n3 local")
 		},
+		"tunnel node": func(m *copyModel) {
+			m.node("n3", func(n *api.Node) { n.Tunneled = true })
+			m.setAvailability("n2", swarm.NodeAvailabilityPause)
+			m.setAvailability("n3", swarm.NodeAvailabilityPause)
+			m.deploy(copiedSpec("web", "files"))
+			m.expectAfterRounds("data n1>n2 obstructed", "files n1>n2 obstructed")
+		},
+		"image missing": func(m *copyModel) {
+			m.node("n2", func(n *api.Node) { n.Standbys[0].ImageError = "no such image" })
+			m.expect("data n1>n2 image-missing")
+		},
 		"source lost": func(m *copyModel) {
 			m.kill("n1")
 			m.setAvailability("n2", swarm.NodeAvailabilityDrain)
@@ -242,9 +253,31 @@ func TestOnlyTheSameDataReplacesAStandbyCopy(t *testing.T) {
 		},
 		"emptied": func(m *copyModel) {
 			m.failures["n2"] = api.StandbySourceReplaced
+			m.expectAfterRounds("data n1>n2 source-replaced", "data n1>n3")
+			m.pass(time.Hour)
 			m.copyAll()
-			m.setAvailability("n2", swarm.NodeAvailabilityDrain)
-			m.expectAfterRounds("data n1>n2 source-replaced")
+			m.must(m.failoverOps(""))
+			m.mustBeAt(m.db, "1:n2")
+		},
+		"emptied repeatedly": func(m *copyModel) {
+			for i := range 3 {
+				current := localvolumes.CurrentStandby(m.view(), "data", "n1")
+				if current.AcceptShrink != (i == 2) {
+					m.t.Fatalf("beside %d kept copies: %+v", i, current)
+				}
+				m.failures[current.To] = api.StandbySourceReplaced
+				m.reportCopies()
+				m.rest()
+				clear(m.failures)
+				m.copyAll()
+			}
+			for _, s := range m.copies()[:2] {
+				m.must(localvolumes.DiscardStandby(m.view(), s))
+			}
+			m.copyAll()
+			if copies := m.copies(); len(copies) != 2 || copies[1].AcceptShrink {
+				m.t.Fatalf("after the removal of two kept copies: %+v", copies)
+			}
 		},
 		"emptied before the first round of a new target": func(m *copyModel) {
 			m.setAvailability("n2", swarm.NodeAvailabilityDrain)
@@ -295,6 +328,60 @@ func TestStandbyCopyPolicy(t *testing.T) {
 	m.expectProblem(m.deploy(spec), "")
 	m.expect("data n1>n2 stopped")
 	m.expectProblem(db, "service web has shoal.volume.standby=off")
+}
+
+func (m *copyModel) setSwarmLabel(label, value string) {
+	c := m.view().Cluster().Copy()
+	c.Spec.Labels = map[string]string{labels.DefaultStandby: "15m", label: value}
+	m.commit(api.Update(c))
+}
+
+func TestSingleServerCopiesOnlyOnRequest(t *testing.T) {
+	for name, request := range map[string]func(*copyModel){
+		"sync": func(m *copyModel) { m.must(nil, m.requestRound("n1", false)) },
+		"label": func(m *copyModel) {
+			m.update(m.db, func(s *swarm.ServiceSpec) { *s = copiedSpec("db", "data", "wal") })
+		},
+		"backup": func(m *copyModel) {
+			job := replicatedSpec("backup", 0)
+			job.Labels = map[string]string{labels.Backup: labels.On}
+			id := m.deploy(job)
+			m.commit(api.Delete(m.view().Service(id)))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := &copyModel{diskModel: newDiskModel(t, 1), failures: map[string]api.StandbyFailure{}}
+			m.setSwarmLabel(labels.DefaultStandby, "15m")
+			m.db = m.deploy(volumeSpec("db", 1, "stay", "data", "wal"))
+			m.expectAfterRounds()
+			m.expectProblem(m.db, "")
+			if found := overview.OfSingleServer(m.view()); len(found) != 1 {
+				t.Errorf("the notices are %v", found)
+			}
+			request(m)
+			m.expectAfterRounds("data+wal n1>n1")
+			m.failures["n1"] = api.StandbySourceReplaced
+			m.reportCopies()
+			m.expect("data+wal n1>n1 source-replaced", "data+wal n1>n1 pending")
+		})
+	}
+}
+
+func TestStandbyRate(t *testing.T) {
+	m := newCopyModel(t, 2)
+	m.setSwarmLabel(labels.DefaultStandbyRate, "1M")
+	for _, c := range []struct {
+		label string
+		want  int64
+	}{{"", 1 << 20}, {"5M", 5 << 20}, {"off", 0}} {
+		if c.label != "" {
+			m.update(m.db, func(s *swarm.ServiceSpec) { s.Labels[labels.StandbyRate] = c.label })
+		}
+		m.rest()
+		if got := m.copies()[0].Rate; got != c.want {
+			t.Errorf("with the label %q, the rate is %d, want %d", c.label, got, c.want)
+		}
+	}
 }
 
 func TestRoundDoesNotReplanStandbyCopies(t *testing.T) {

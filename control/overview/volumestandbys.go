@@ -23,6 +23,30 @@ const (
 // deletionTime is how long a node may take to delete a copy without a notice.
 const deletionTime = 10 * time.Minute
 
+const noTarget = "no other node is up, satisfies the placement constraints and can take another copy"
+
+// OfSingleServer returns one notice for all bound data of a cluster with one node, unless that data is backed up or the
+// operator has accepted the risk.
+func OfSingleServer(v View) []Problem {
+	nodes := v.Nodes()
+	if len(nodes) != 1 || v.Cluster().AgreedVersion().Nodes < labels.StandbyCopyVersion ||
+		localvolumes.HasBackupJob(v) {
+		return nil
+	}
+	for _, b := range v.BindingsByNode(nodes[0].ID) {
+		for _, claim := range b.Claims {
+			c := serviceCheck{view: v, s: v.ServiceByName(claim.Service)}
+			if c.s != nil && !localvolumes.StandbyPolicyOf(v, c.s).Declined &&
+				c.writtenSource(b.Volume, claim.Slot) != "" {
+				p := Problem{ID: string(problem.KindVolume) + "/single-server", Code: problem.SingleServer,
+					Since: b.CreatedAt, NodeID: b.NodeID}
+				return []Problem{p.described(problem.Args{"node": nodes[0].Description.Hostname})}
+			}
+		}
+	}
+	return nil
+}
+
 // OfStandby returns at most one problem of a standby copy.
 func OfStandby(now time.Time, v View, s *api.VolumeStandby) Findings {
 	f, to, volume := Findings{now: now, ReadsNodes: true}, v.Node(s.To), s.Volumes[0]
@@ -41,12 +65,12 @@ func OfStandby(now time.Time, v View, s *api.VolumeStandby) Findings {
 	if status.SourceDown && len(services) > 0 && len(s.Origins) > 0 && !orchestrate.Down(to) {
 		return f // the waiting service reports the copy
 	}
-	args := problem.Args{"volume": volume, "copy": localvolumes.CopyArgs(v, volume, s.From),
+	args := problem.Args{"volume": volume, "copy": localvolumes.CopyArgs(v, volume, s.From), "standby": s.ID,
 		"node": status.To, "target": status.To, "service": "the job"}
 	if p.Code == problem.StandbySpace && to.StandbyReport(s.ID).Failure == api.StandbyNoSourceSpace {
 		args["target"] = status.From
 	}
-	if s.Stopped == "" && len(services) > 0 {
+	if p.Code != problem.StandbyStopped && len(services) > 0 {
 		p.ServiceID, args["service"] = services[0].ID, services[0].Spec.Name
 	}
 	p.ID = string(problem.KindVolume) + "/" + s.ID + "/standby"
@@ -68,10 +92,12 @@ func (f *Findings) ofStandby(v View, s *api.VolumeStandby, to *api.Node) Problem
 	case s.Discard:
 		return Problem{Code: problem.StandbyStopped, Since: s.UpdatedAt,
 			Reason: "the node has not deleted it yet: " + cmp.Or(r.Error, "a backup may still be reading it")}
+	case localvolumes.IsNewer(v, s):
+		p.Code, p.Since, p.Reason = problem.StandbyOlder, s.UpdatedAt, "the volume's disk may have been restored"
+	case localvolumes.IsReplaced(v, s):
+		p.Code = problem.StandbyReplaced
 	case s.Stopped != "":
 		p.Code, p.Since, p.Reason = problem.StandbyStopped, s.UpdatedAt, s.Stopped
-	case r.Failure == api.StandbySourceReplaced:
-		p.Code = problem.StandbyReplaced
 	case r.Failure == api.StandbyNoSpace, r.Failure == api.StandbyNoSourceSpace:
 		p.Code = problem.StandbySpace
 	case r.Failure == api.StandbyPauseExceeded:
@@ -82,11 +108,14 @@ func (f *Findings) ofStandby(v View, s *api.VolumeStandby, to *api.Node) Problem
 		return Problem{Code: problem.StandbyTargetDown, Since: to.DownSince, Reason: f.standbyAge(v, s)}
 	case r.Time.IsZero():
 		p.Code = problem.StandbyPending
+	case s.From == s.To && len(v.Nodes()) == 1: // see OfSingleServer
+		return Problem{}
 	case s.From == s.To:
-		return Problem{Code: problem.StandbyLocal, Since: s.CreatedAt,
-			Reason: "no other node is up, satisfies the placement constraints and can take another copy"}
+		return Problem{Code: problem.StandbyLocal, Since: s.CreatedAt, Reason: noTarget}
 	case s.Obstacle != "":
 		return Problem{Code: problem.StandbyObstructed, Since: s.UpdatedAt, Reason: s.Obstacle}
+	case r.ImageError != "":
+		return Problem{Code: problem.StandbyImage, Since: s.UpdatedAt, Reason: r.ImageError}
 	default:
 		return Problem{}
 	}
@@ -113,7 +142,8 @@ func (c *serviceCheck) offerFailover(p *Problem, t *api.Task, args problem.Args)
 // unprotected reports the service's bound data that has no standby copy. Replicas share one notice for each mount.
 func (c *serviceCheck) unprotected() {
 	bindings := c.view.BindingsByService(c.name)
-	if len(bindings) == 0 || c.view.Cluster().AgreedVersion().Nodes < labels.StandbyCopyVersion {
+	if len(bindings) == 0 || c.view.Cluster().AgreedVersion().Nodes < labels.StandbyCopyVersion ||
+		len(c.view.Nodes()) == 1 { // see OfSingleServer
 		return
 	}
 	policy, seen := localvolumes.StandbyPolicyOf(c.view, c.s), map[string]bool{}
@@ -125,7 +155,7 @@ func (c *serviceCheck) unprotected() {
 			continue
 		}
 		source := c.writtenSource(b.Volume, b.Claims[i].Slot)
-		if source == "" || seen[source] {
+		if source == "" || seen[source] || localvolumes.IsOutdated(c.view, b.Volume, b.NodeID) {
 			continue
 		}
 		seen[source] = true
@@ -134,7 +164,7 @@ func (c *serviceCheck) unprotected() {
 		if p.Reason == "" {
 			shared := localvolumes.StandbyPolicyOf(c.view, localvolumes.ServicesUsing(c.view, b.Volume, b.NodeID)...)
 			p.Code, p.Reason = problem.VolumeNoStandby, cmp.Or(shared.Reason,
-				"a service that shares one of its volumes prevents the copy, or no node can take another copy")
+				noTarget+", or a service that shares one of its volumes prevents the copy")
 		}
 		c.add("/unprotected/"+source, p, problem.Args{"volume": b.Volume})
 	}

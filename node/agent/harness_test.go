@@ -355,6 +355,7 @@ type node struct {
 	network    *network
 	table      *endpoints
 	agent      *agent.Agent
+	volumes    *volume.Store
 	containers *agent.Containers // of the current agent
 	end        func()
 	revision   uint64
@@ -427,6 +428,7 @@ func (n *node) boot() {
 	if err != nil {
 		n.t.Fatal(err)
 	}
+	n.volumes = volumes
 	n.containers = agent.NewContainers(n.runtime, func(action events.Action, id string, attributes map[string]string) {
 		n.add("event %s %s %s", n.runtime.name(id), action, attributes["exitCode"]+attributes["signal"])
 	})

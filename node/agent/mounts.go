@@ -30,6 +30,10 @@ type Volumes interface {
 	Release(ctx context.Context, container string, anonymous bool) error
 	// ReleaseNamed ends the references of a container, except those to its anonymous volumes.
 	ReleaseNamed(ctx context.Context, container string) error
+	// Inventory lists the named volumes.
+	Inventory() *api.VolumeInventory
+	// StandbyRound returns the number of the last round that sent a volume's data to a standby copy.
+	StandbyRound(name string) uint64
 }
 
 // ClusterVolumes has the cluster volumes of this node. *csi.Store implements it.

@@ -102,7 +102,11 @@ func (n *member) Follow(ctx context.Context, a api.Assignment) {
 			n.setEpochs(c.EncryptionKeys)
 		}
 	}
+	outdated := n.agent.OutdatedVolumes()
 	n.ApplyAssignment(a)
+	if !maps.Equal(outdated, n.agent.OutdatedVolumes()) {
+		n.agent.RequestReport()
+	}
 	known := n.agent.Assigned()
 	n.d.clusterVolumes.Assign(ctx, n.self.ID, known.ClusterVolumes, known.Secrets)
 	n.mover.Follow(ctx)
@@ -156,7 +160,7 @@ func (n *member) Describe(r *api.NodeReport) {
 	if n.candidate != nil {
 		r.Addresses = n.candidate.Report()
 	}
-	r.Paths = n.agent.Paths()
+	r.Paths, r.OutdatedVolumes = n.agent.Paths(), n.agent.OutdatedVolumes()
 	if n.d.host.DevicePaths != nil {
 		r.DevicePaths = n.d.host.DevicePaths()
 	}

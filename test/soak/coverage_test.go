@@ -38,6 +38,7 @@ var exemptions = []struct{ names, reason string }{
 	{"network extend-ingress", "it cannot be undone, so a long run would use up the address pool"},
 	{"shoal.http,shoal.publish.addr", "the clients expect every node to serve the site and the port"},
 	{"shoal.http.strip,shoal.http.weight", "the workload has one service for each host name"},
+	{"shoal.volume.standby.rate,shoal.volume.standby.rate.default", "the workload's volumes are too small for a limit"},
 	{"shoal.quorum", "the workload has no replicated database"},
 	{"shoal.job.timeout", "each run of the workload's job replaces the previous run"},
 	{"shoal.socket", "the workload does not use the API"},

@@ -2,11 +2,17 @@ package labels
 
 import (
 	"fmt"
+	"strings"
 	"time"
+
+	"github.com/docker/go-units"
 )
 
 // StandbyCopyVersion is the protocol version that added standby copies of volumes.
 const StandbyCopyVersion = 6
+
+// StandbyRateVersion is the protocol version that added rate limits of standby copies.
+const StandbyRateVersion = 7
 
 // Labels that keep tasks on the node that stores their local volumes.
 const (
@@ -22,7 +28,8 @@ const (
 	// Values: `stay`, `move`
 	// Default: `move`
 	DefaultVolume = "shoal.volume.default"
-	// Standby is the interval at which the service's bound volumes are copied to another node.
+	// Standby is the interval at which the service's bound volumes are copied to another node. If no other node can
+	// keep the copy, the label creates it on the volume's own node. The swarm's default does that only for backups.
 	// Values: `1s` to `168h`, `off`
 	// Default: the swarm's `shoal.volume.standby.default` for a service with at most one replica, otherwise `off`
 	Standby = "shoal.volume.standby"
@@ -31,6 +38,15 @@ const (
 	// Values: `1s` to `168h`, `off`
 	// Default: no copies, and a notice for each bound volume
 	DefaultStandby = "shoal.volume.standby.default"
+	// StandbyRate limits how many bytes per second each of the service's standby copies sends to another node.
+	// Values: a size of at least `10k`, such as `5M`, or `off`
+	// Default: the swarm's `shoal.volume.standby.rate.default`
+	StandbyRate = "shoal.volume.standby.rate"
+	// DefaultStandbyRate is the value of `shoal.volume.standby.rate` for services without that label.
+	// `netctl volume default-standby --rate` sets it.
+	// Values: a size of at least `10k`, such as `5M`, or `off`
+	// Default: `off`
+	DefaultStandbyRate = "shoal.volume.standby.rate.default"
 	// PauseLimit limits how long the service's tasks are paused for a standby copy. A round that needs longer fails.
 	// Values: `1ms` to `10m`
 	// Default: `2s`
@@ -43,6 +59,8 @@ var volumeTopic = topic{"Local volumes", "[Keep tasks with their data](../guides
 	{Name: DefaultVolume, On: Swarm, Since: anyVersion, spell: keyword, parse: oneOf(VolumeStay, VolumeMove)},
 	{Name: Standby, On: Service, Since: StandbyCopyVersion, Deployer: true, spell: onOff, parse: checkStandby},
 	{Name: DefaultStandby, On: Swarm, Since: StandbyCopyVersion, spell: onOff, parse: checkStandby},
+	{Name: StandbyRate, On: Service, Since: StandbyRateVersion, Deployer: true, spell: onOff, parse: checkRate},
+	{Name: DefaultStandbyRate, On: Swarm, Since: StandbyRateVersion, spell: onOff, parse: checkRate},
 	{Name: PauseLimit, On: Service, Since: StandbyCopyVersion, Deployer: true,
 		parse: func(_ *Settings, value string) error { _, err := ParsePauseLimit(value); return err }},
 }}
@@ -71,6 +89,24 @@ func ParseStandby(value string) (time.Duration, error) {
 
 func checkStandby(_ *Settings, value string) error {
 	_, err := ParseStandby(value)
+	return err
+}
+
+// ParseStandbyRate returns the bytes per second of StandbyRate or DefaultStandbyRate, or 0 for off.
+func ParseStandbyRate(value string) (int64, error) {
+	value = onOff(value)
+	if value == Off {
+		return 0, nil
+	}
+	rate, err := units.RAMInBytes(strings.TrimSuffix(value, "/s"))
+	if err != nil || rate < 10*units.KiB || rate > units.TiB {
+		return 0, fmt.Errorf("%.40q is not a rate: use bytes per second from 10k to 1T, such as 5M, or off", value)
+	}
+	return rate, nil
+}
+
+func checkRate(_ *Settings, value string) error {
+	_, err := ParseStandbyRate(value)
 	return err
 }
 

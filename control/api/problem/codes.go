@@ -338,9 +338,19 @@ var (
 		"Node {target} lacks the disk space for the standby copy of {volume}",
 		"Free disk space on that node, and run netctl volume sync {copy}.")
 	StandbyReplaced = define("standby-source-replaced", KindVolume, Error,
-		"Volume {volume} was emptied or replaced, so its standby copy is no longer updated",
-		"To save the earlier data, run netctl volume export --standby {copy}. To delete it and copy the new data, "+
-			"run netctl volume rm --standby {volume}.")
+		"Volume {volume} was emptied or replaced, and a standby copy keeps its earlier data",
+		"To return to the earlier data, run netctl volume failover {copy}. To delete it, run netctl volume rm "+
+			"--standby {standby}.")
+	StandbyOlder = define("standby-source-older", KindVolume, Error,
+		"Volume {volume} is older than its standby copy on {target}, so its tasks wait",
+		"To use the newer copy, run netctl volume failover {copy}. To continue with the older volume, run netctl "+
+			"volume sync --accept-older {copy}. Neither command deletes data.")
+	StandbyImage = define("standby-image-missing", KindVolume, Error,
+		"Node {target} has the standby copy of {volume}, but cannot fetch the image of {service}",
+		"The tasks could not start after a failover. Make the image available, and run netctl volume sync {copy}.")
+	SingleServer = define("single-server", KindVolume, Notice, "The volumes are stored only on {node}",
+		"Add a server for standby copies, or run netctl backup schedule. To accept the risk, run netctl volume "+
+			"default-standby off.")
 	StandbyStopped = define("standby-stopped", KindVolume, Notice,
 		"Node {node} keeps a standby copy of {volume} that is no longer updated",
 		"If you do not need its data, run netctl volume rm --standby {volume}.")

@@ -176,7 +176,8 @@ func claimedNodes(v View, service string) map[slotVolume]string {
 // isWithdrawn reports whether tasks must stop using a node's copy.
 func isWithdrawn(v View, volume, nodeID string) bool {
 	b, m := bindingOn(v, volume, nodeID), lockingMove(v, volume, nodeID)
-	return b != nil && b.Released || m != nil && m.From == nodeID || forgottenFailover(v, volume, nodeID) != ""
+	return b != nil && b.Released || m != nil && m.From == nodeID || forgottenFailover(v, volume, nodeID) != "" ||
+		IsOutdated(v, volume, nodeID)
 }
 
 // bindSlot binds a slot that the scheduler did not bind, because the label or the default was set later.

@@ -23,7 +23,9 @@ func newestWhere(v View, volume string, condition func(*api.VolumeStandby) bool)
 
 // seedOn returns the ID of the standby copy from which a move to the node can start, or "".
 func seedOn(v View, m *api.VolumeMove, nodeID string) string {
-	s := newestWhere(v, m.Volumes[0], func(s *api.VolumeStandby) bool { return s.From == m.From && s.To == nodeID })
+	s := newestWhere(v, m.Volumes[0], func(s *api.VolumeStandby) bool {
+		return s.From == m.From && s.To == nodeID && !isKept(v, s)
+	})
 	if s == nil {
 		return ""
 	}
@@ -56,6 +58,11 @@ func FindFailover(v View, volume, from, id string) (s *api.VolumeStandby, fromID
 			return nil, "", api.Errorf(api.NotFound, "volume %s on node %s has no complete standby copy%s", volume,
 				hostname(v, volume, fromID), stoppedAdvice(v, volume))
 		}
+		if !isLost(v, s, fromID) {
+			s = cmp.Or(newestWhere(v, volume, func(kept *api.VolumeStandby) bool {
+				return kept.From == fromID && lacksDataOf(v, kept)
+			}), s)
+		}
 	}
 	// Only its ID selects a stopped copy in place of intact data, so that a repeated command discards no writes.
 	if !isLost(v, s, fromID) && (id == "" || s.Stopped == "") {
@@ -74,8 +81,19 @@ func isLost(v View, s *api.VolumeStandby, nodeID string) bool {
 		return s.Stopped != "" && empty && created >= reportOf(v, s).Time.Unix()
 	}
 	return orchestrate.Down(n) || slices.ContainsFunc(s.Volumes, n.LacksLocalVolume) ||
-		s.From == nodeID && (reportOf(v, s).Failure == api.StandbySourceReplaced ||
-			slices.ContainsFunc(s.Volumes, recreated))
+		s.From == nodeID && (lacksDataOf(v, s) || slices.ContainsFunc(s.Volumes, recreated))
+}
+
+// lacksDataOf reports whether the source's volumes are older than a copy, or were emptied or replaced after it. A
+// volume that arrived later with its data, as in a failover, is the operator's choice.
+func lacksDataOf(v View, s *api.VolumeStandby) bool {
+	r := reportOf(v, s)
+	arrivedLater := func(volume string) bool {
+		created, empty := v.Node(s.From).VolumeOrigin(volume)
+		return !empty && created > r.Time.Unix()
+	}
+	replaced := r.Failure == api.StandbySourceReplaced || IsReplaced(v, s)
+	return IsNewer(v, s) || replaced && !slices.ContainsFunc(s.Volumes, arrivedLater)
 }
 
 func describeStandby(v View, s *api.VolumeStandby) string {

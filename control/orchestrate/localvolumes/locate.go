@@ -174,6 +174,8 @@ func unavailable(v View, volume, nodeID string) string {
 			replace(v, volume, nodeID))
 	case b != nil && b.Confirmed && n.LacksLocalVolume(volume):
 		return fmt.Sprintf("%s is missing from node %s: %s", what, host, replace(v, volume, nodeID))
+	case IsOutdated(v, volume, nodeID):
+		return checkNotOlder(v, nodeID, volume).Error()
 	case n.Spec.Availability != swarm.NodeAvailabilityActive:
 		state := "paused"
 		if orchestrate.Drained(n) {

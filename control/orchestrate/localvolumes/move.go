@@ -82,7 +82,7 @@ func abortReason(v View, sched Scheduler, m *api.VolumeMove, result *api.VolumeM
 			return err.Error()
 		}
 	}
-	if err := cmp.Or(checkTasks(v, m), checkUsers(v, sched, m)); err != nil {
+	if err := cmp.Or(checkNotOlder(v, m.From, m.Volumes...), checkTasks(v, m), checkUsers(v, sched, m)); err != nil {
 		return err.Error()
 	}
 	return ""

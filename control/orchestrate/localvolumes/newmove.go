@@ -49,7 +49,7 @@ func NewMove(v View, sched Scheduler, id, volume, fromID string, to *api.Node) (
 	}
 	volumes, users := group(usersOn(v, from), from, volume)
 	m := &api.VolumeMove{ID: id, Volumes: volumes, From: fromID, Phase: api.MoveCopying}
-	if err := cmp.Or(checkTasks(v, m), checkMembers(v, m)); err != nil {
+	if err := cmp.Or(checkNotOlder(v, fromID, volumes...), checkTasks(v, m), checkMembers(v, m)); err != nil {
 		return nil, nil, err
 	}
 	tasks, err := describeUsers(v, m, users)

@@ -59,12 +59,13 @@ func StandbyStatus(now time.Time, v View, s *api.VolumeStandby) api.StandbyStatu
 		ID: s.ID, Volumes: s.Volumes, From: hostname(v, s.Volumes[0], s.From), To: hostname(v, s.Volumes[0], s.To),
 		Time: r.Time, Paused: r.Paused, Interval: s.Interval, SourceDown: orchestrate.Down(v.Node(s.From)),
 		Stopped: s.Stopped, Error: r.Error, Syncing: s.Stopped == "" && s.Requested > r.Requested,
+		Replaced: IsReplaced(v, s) && numbersRounds(v), FetchingImages: r.FetchingImages, ImageError: r.ImageError,
 	}
 	if !r.Time.IsZero() {
 		status.Age = max(now.Sub(r.Time), 0)
 	}
 	if why := absentEnd(v, s); why != "" && s.Stopped == "" {
-		status.Syncing, status.Error = false, why
+		status.Syncing, status.FetchingImages, status.Error = false, false, why
 	}
 	return status
 }
@@ -79,19 +80,52 @@ func absentEnd(v View, s *api.VolumeStandby) string {
 	return ""
 }
 
-// RequestRound returns the current standby copy of a node's volume with a request for a round, for the caller to store.
-func RequestRound(v View, volume, fromID string) (*api.VolumeStandby, error) {
-	s := CurrentStandby(v, volume, fromID)
+// RoundRequest is an operator's request for an immediate round.
+type RoundRequest struct {
+	Volume, FromID string
+	// AcceptOlder continues with a volume that is older than a standby copy. That copy is kept.
+	AcceptOlder bool
+}
+
+// RequestRound returns the current standby copy of a volume with a request for a round, and the operations that store
+// it. The copy can be new. The other arguments are those of PlanStandbys.
+func RequestRound(now time.Time, v View, sched Scheduler, stored []*api.VolumeStandby, newID func() string,
+	r RoundRequest,
+) (*api.VolumeStandby, []api.Op, error) {
+	if err := checkIdle(v, r.Volume, r.FromID); err != nil {
+		return nil, nil, err
+	}
+	older := checkNotOlder(v, r.FromID, r.Volume)
+	if older != nil && !r.AcceptOlder {
+		return nil, nil, older
+	}
+	var ops []api.Op
+	s, write := CurrentStandby(v, r.Volume, r.FromID), api.Update
+	if s == nil || older != nil || IsReplaced(v, s) {
+		p := newStandbyPlanner(now, v, sched, newID)
+		p.requested, p.acceptOlder = volumeOnNode{r.Volume, r.FromID}, r.AcceptOlder
+		ops, s = p.plan(stored).Ops, p.current[p.requested]
+		ops = slices.DeleteFunc(ops, func(op api.Op) bool { // the leader plans the other volumes
+			other := op.Object.(*api.VolumeStandby)
+			return other == s || other.From != r.FromID || !slices.Contains(other.Volumes, r.Volume)
+		})
+		if slices.Contains(p.created, s) {
+			write = api.Create
+		}
+	}
+	if s == nil && older != nil { // the choice also applies to a volume that is no longer copied
+		return nil, ops, nil
+	}
 	if s == nil {
-		return nil, api.Errorf(api.Conflict, "%s has no standby copy that is being updated: set the service label %s, "+
-			"or run `netctl status` for the reason", noun(volume), labels.Standby)
+		return nil, nil, api.Errorf(api.Conflict, "%s has no standby copy that is being updated: set the service "+
+			"label %s, or run `netctl status` for the reason", noun(r.Volume), labels.Standby)
 	}
 	if why := absentEnd(v, s); why != "" {
-		return nil, api.Errorf(api.Conflict, "volume %s cannot be copied, because %s", volume, why)
+		return nil, nil, api.Errorf(api.Conflict, "volume %s cannot be copied, because %s", r.Volume, why)
 	}
 	next := *s
 	next.Requested = max(s.Requested, reportOf(v, s).Requested) + 1 // the report is ahead after a restore
-	return &next, checkIdle(v, volume, fromID)
+	return &next, append(ops, write(&next)), nil
 }
 
 // DiscardStandby returns the operations that delete a copy at an operator's request.

@@ -35,27 +35,48 @@ type standbyPlanner struct {
 	// current contains the copy that rounds update from a volume. reasons says why a volume has none.
 	current map[volumeOnNode]*api.VolumeStandby
 	reasons map[volumeOnNode]string
+	// hasBackups is set if a job uploads the copies.
+	hasBackups bool
+	// requested is the volume whose copy an operator has requested. acceptOlder is set if it may be outdated.
+	requested   volumeOnNode
+	acceptOlder bool
 }
 
 type volumeOnNode struct{ volume, nodeID string }
 
 // PlanStandbys gives each group of bound volumes at most one current standby copy, and stops all other copies. It
-// discards a copy only if the copy is empty, or if a newer copy of the same data is complete.
+// discards a copy only if the copy is empty, or if a complete copy continues its data.
 func PlanStandbys(now time.Time, v View, sched Scheduler, stored []*api.VolumeStandby, newID func() string) (
 	plan orchestrate.Plan,
 ) {
 	if v.Cluster() == nil || v.Cluster().AgreedVersion().Managers < labels.StandbyCopyVersion {
 		return plan
 	}
-	p := &standbyPlanner{now: now, v: v, sched: sched, newID: newID, nodes: v.Nodes(),
+	return newStandbyPlanner(now, v, sched, newID).plan(stored)
+}
+
+func newStandbyPlanner(now time.Time, v View, sched Scheduler, newID func() string) *standbyPlanner {
+	return &standbyPlanner{now: now, v: v, sched: sched, newID: newID, nodes: v.Nodes(), hasBackups: HasBackupJob(v),
 		next: map[string]*api.VolumeStandby{}, load: map[string]int{},
 		current: map[volumeOnNode]*api.VolumeStandby{}, reasons: map[volumeOnNode]string{}}
+}
+
+// HasBackupJob reports whether a job uploads the standby copies.
+func HasBackupJob(v View) bool {
+	return slices.ContainsFunc(v.Services(), func(s *api.Service) bool { return s.Spec.Labels[labels.Backup] != "" })
+}
+
+func (p *standbyPlanner) plan(stored []*api.VolumeStandby) (plan orchestrate.Plan) {
+	v := p.v
 	for _, s := range stored {
 		next := *s
 		p.next[s.ID] = &next
 		p.load[s.To] += len(s.Volumes)
 		if !s.Discard && !isHeld(v, s) {
 			followOrigins(v, &next)
+		}
+		if !s.Discard && numbersRounds(v) {
+			p.followRounds(&next)
 		}
 	}
 	p.adopt()
@@ -66,7 +87,7 @@ func PlanStandbys(now time.Time, v View, sched Scheduler, stored []*api.VolumeSt
 				p.planGroup(g)
 			}
 		}
-		plan.WakeAt(now.Add(standbyReview))
+		plan.WakeAt(p.now.Add(standbyReview))
 	}
 	for _, s := range stored {
 		if next := p.next[s.ID]; p.retire(next) {
@@ -129,7 +150,10 @@ func followOrigin(v View, s *api.VolumeStandby, volume string, o *api.StandbyOri
 	case last.Failover && (last.Standby == s.ID || !isBound()):
 		return "has failed over" // a copy that the failover did not use can contain later writes
 	case !isBound():
-		*o = api.StandbyOrigin{NodeID: last.To}
+		*o = api.StandbyOrigin{NodeID: last.To, Moved: numbersRounds(v)}
+		if s.Round != 0 { // the move would have been aborted if its source had been older
+			s.NextRound = cmp.Or(s.NextRound, s.Round+1)
+		}
 	}
 	created, _ := v.Node(o.NodeID).VolumeOrigin(volume)
 	o.Created = cmp.Or(o.Created, created)
@@ -148,8 +172,11 @@ func (p *standbyPlanner) adopt() {
 	for _, n := range p.nodes {
 		for _, r := range n.Standbys {
 			if p.next[r.ID] == nil && !orchestrate.Down(n) && p.load[n.ID] < api.MaxStandbys {
-				p.create(&api.VolumeStandby{ID: r.ID, Volumes: r.Volumes, From: r.From, To: n.ID,
-					Stopped: "it was found on the node after a restore of the managers or a new join"})
+				s := p.create(&api.VolumeStandby{ID: r.ID, Volumes: r.Volumes, From: r.From, To: n.ID,
+					Stopped: stoppedFound})
+				if storedRound(r) != 0 && numbersRounds(p.v) {
+					s.Round, s.NextRound, s.Origins = r.Round, 1, provenOrigins(p.v, r)
+				}
 			}
 		}
 	}
@@ -172,14 +199,20 @@ func (p *standbyPlanner) planGroup(g standbyGroup) {
 		settled = settled && g.from.HasLocalVolume(volume) && checkIdle(p.v, volume, g.from.ID) == nil
 		p.reasons[volumeOnNode{volume, g.from.ID}] = cmp.Or(policy.Reason, "no copy on another node replaces it")
 	}
-	if policy.Interval == 0 {
+	copies := p.copiesOf(g.from.ID, g.volumes)
+	// A round would raise the number of an outdated volume.
+	isNewer := func(s *api.VolumeStandby) bool { return IsNewer(p.v, s) }
+	if policy.Interval == 0 || slices.ContainsFunc(copies, isNewer) {
 		return
 	}
 	var current *api.VolumeStandby
 	usable := map[string]*api.VolumeStandby{}
-	for _, s := range p.v.Standbys(g.volumes[0]) {
-		s = p.next[s.ID]
-		if s.From != g.from.ID || s.Discard || !slices.Equal(s.Volumes, g.volumes) || p.isTargetGone(s) {
+	replaced := 0
+	for _, s := range copies {
+		if s.Stopped == stoppedReplaced {
+			replaced++
+		}
+		if !slices.Equal(s.Volumes, g.volumes) || hasDiverged(s) || p.isTargetGone(s) {
 			continue
 		}
 		if s.Stopped == "" {
@@ -198,7 +231,13 @@ func (p *standbyPlanner) planGroup(g standbyGroup) {
 	if current.Stopped != "" || current.Interval != policy.Interval {
 		current.Started = p.now.UTC()
 	}
-	current.Stopped, current.Interval, current.PauseLimit = "", policy.Interval, policy.PauseLimit
+	if current.Stopped != "" {
+		p.resume(current)
+	}
+	current.Interval, current.PauseLimit = policy.Interval, policy.PauseLimit
+	if numbersRounds(p.v) {
+		current.Rate, current.AcceptShrink = g.rate(p.v), replaced >= shrinkCopies
+	}
 	for _, volume := range g.volumes {
 		p.current[volumeOnNode{volume, g.from.ID}] = current
 	}
@@ -225,7 +264,7 @@ func (p *standbyPlanner) retire(s *api.VolumeStandby) bool {
 		s.Origins, s.Stopped = nil, "it is damaged, but may still contain data"
 		return false
 	}
-	if len(s.Origins) > 0 && !s.Discard {
+	if len(s.Origins) > 0 && !s.Discard && !hasDiverged(s) {
 		p.supersede(s, r)
 	}
 	if orchestrate.Down(p.v.Node(s.To)) {
@@ -243,7 +282,7 @@ func (p *standbyPlanner) retire(s *api.VolumeStandby) bool {
 
 // supersede stops a copy, and discards it if newer copies contain all of its volumes.
 func (p *standbyPlanner) supersede(s *api.VolumeStandby, r api.StandbyReport) {
-	newer, size := r.ID != "", int64(0)
+	newer, size := r.ID != "" && hasFreshReport(p.v.Node(s.To)), int64(0)
 	counted := map[string]bool{}
 	for i, o := range s.Origins {
 		source := volumeOnNode{s.Volumes[i], o.NodeID}
@@ -257,7 +296,8 @@ func (p *standbyPlanner) supersede(s *api.VolumeStandby, r api.StandbyReport) {
 			return
 		}
 		own := reportOf(p.v, next)
-		newer = newer && own.Time.After(r.Time) && !orchestrate.Down(p.v.Node(next.To))
+		newer = newer && own.Time.After(r.Time) && !orchestrate.Down(p.v.Node(next.To)) &&
+			(s.Round == 0 || s.NextRound > s.Round && (o.Moved || own.Round > s.Round))
 		if !counted[next.ID] {
 			counted[next.ID], size = true, size+own.Size
 		}

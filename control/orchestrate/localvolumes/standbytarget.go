@@ -2,6 +2,7 @@ package localvolumes
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 	"time"
 
@@ -38,6 +39,34 @@ func (g standbyGroup) initialRequests() uint64 {
 	return 1
 }
 
+// rate returns the lowest rate limit of the group's services, or 0. Any label overrides the swarm's default.
+func (g standbyGroup) rate(v View) (lowest int64) {
+	labeled := false
+	for _, s := range g.services {
+		rate, err := labels.ParseStandbyRate(s.Spec.Labels[labels.StandbyRate])
+		labeled = labeled || err == nil
+		if rate > 0 {
+			lowest = min(cmp.Or(lowest, rate), rate)
+		}
+	}
+	rate, err := labels.ParseStandbyRate(v.Cluster().Spec.Labels[labels.DefaultStandbyRate])
+	if err == nil && !labeled {
+		return rate
+	}
+	return lowest
+}
+
+// wantsLocalCopy reports whether a new copy may be on the group's own node. Such a copy costs the volume's disk space
+// and serves only backups, so the swarm's default alone does not create it.
+func (p *standbyPlanner) wantsLocalCopy(g standbyGroup) bool {
+	isLabeled := func(s *api.Service) bool { return s.Spec.Labels[labels.Standby] != "" }
+	return p.hasBackups || slices.ContainsFunc(g.services, isLabeled) ||
+		slices.ContainsFunc(g.volumes, func(volume string) bool {
+			previous := CurrentStandby(p.v, volume, g.from.ID)
+			return p.requested == volumeOnNode{volume, g.from.ID} || previous != nil && previous.To == g.from.ID
+		})
+}
+
 // place returns the copy that rounds should update, or nil if no node can keep one. current may be nil. usable contains
 // the copies of the same data by target, which can resume.
 func (p *standbyPlanner) place(g standbyGroup, current *api.VolumeStandby, usable map[string]*api.VolumeStandby,
@@ -55,6 +84,10 @@ func (p *standbyPlanner) place(g standbyGroup, current *api.VolumeStandby, usabl
 		s := usable[n.ID]
 		switch {
 		case orchestrate.Down(n), s == nil && p.load[n.ID]+len(g.volumes) > api.MaxStandbys:
+			return targetUnusable
+		case s != nil && s.Stopped != "" && !hasFreshReport(n): // the copy may have newer data than the managers know
+			return targetUnusable
+		case n == g.from && s == nil && !p.wantsLocalCopy(g):
 			return targetUnusable
 		case n == g.from:
 			return targetLocal
@@ -115,7 +148,7 @@ func (p *standbyPlanner) newTarget(current *api.VolumeStandby, usable map[string
 }
 
 // betterThan returns the best node if it beats the limit, or nil. Among equal nodes, it prefers one with a usable copy,
-// and then the one with the fewest copies.
+// then one that is not a tunnel node, and then the one with the fewest copies.
 func (p *standbyPlanner) betterThan(limit fitness, usable map[string]*api.VolumeStandby, rate func(*api.Node) fitness) (
 	best *api.Node,
 ) {
@@ -125,6 +158,9 @@ func (p *standbyPlanner) betterThan(limit fitness, usable map[string]*api.Volume
 	cost := func(n *api.Node) int {
 		if usable[n.ID] != nil {
 			return -1
+		}
+		if n.Tunneled {
+			return api.MaxStandbys + p.load[n.ID]
 		}
 		return p.load[n.ID]
 	}

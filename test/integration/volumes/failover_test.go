@@ -5,6 +5,7 @@ package volumes
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -42,7 +43,8 @@ func TestFailoverAndReturn(t *testing.T) {
 	c.syncAfterStarts("h1", "h2 h1")
 
 	c.must(os.Remove(filepath.Join(c.dataOn("h1", "wal"), "starts")))
-	c.fails("not up to date", "volume", "sync", "data")
+	c.ok("(?s)warning: volume wal was emptied.*the copy contains all writes", "volume", "sync", "data")
+	c.awaitStatus("(?s)error: Volume data was emptied.*netctl volume failover data.*netctl volume rm --standby")
 	c.failOverTo("h2")
 	c.syncAfterStarts("h2", "h2 h1 h2")
 	c.removeOldCopies()
@@ -56,6 +58,31 @@ func TestFailoverAndReturn(t *testing.T) {
 
 	c.ok("is now on h2", "node", "drain", "--move-volumes", "h1")
 	c.awaitStarts("h2", "data", "h2 h1 h2 h1 h2")
+	c.ok("", "node", "update", "--availability", "active", "h1")
+	c.syncAfterStarts("h2", "h2 h1 h2 h1 h2")
+
+	// No task starts with an earlier state of the volumes until the operator has chosen.
+	c.restoreOlderVolumes("h2")
+	c.ok("the copy contains all writes", "volume", "sync", "--accept-older", "data")
+	c.syncAfterStarts("h2", "h2 h1 h2 h1 h2 h2")
+	c.ok(`(?s)not updated: it may have newer data`, "volume", "ls", "--all-nodes")
+	c.restoreOlderVolumes("h2")
+	c.failOverTo("h1")
+	c.awaitStarts("h1", "data", "h2 h1 h2 h1 h2 h2 h1")
+	c.awaitFile(filepath.Join(c.dataOn("h1", "data"), "later"))
+}
+
+// restoreOlderVolumes copies a new file to the standby copy, and restarts the host with its volumes from before that.
+func (c *cluster) restoreOlderVolumes(host string) {
+	c.Helper()
+	volumes, image := filepath.Join(c.host(host).State, "volumes"), c.TempDir()
+	data, wal := filepath.Join(volumes, "data"), filepath.Join(volumes, "wal")
+	c.must(exec.Command("cp", "-a", data, wal, image).Run(),
+		os.WriteFile(filepath.Join(c.dataOn(host, "data"), "later"), []byte("row"), 0o600))
+	c.ok("", "volume", "sync", "data")
+	c.must(c.lab.PowerCut(c.Context(), c.host(host)), os.RemoveAll(data), os.RemoveAll(wal),
+		exec.Command("cp", "-a", image+"/data", image+"/wal", volumes).Run(), c.lab.Heal(c.Context()))
+	c.awaitStatus("(?s)error: Volume data is older than its standby copy.*failover data.*--accept-older data")
 }
 
 func (c *cluster) failOverTo(host string) {

@@ -55,7 +55,7 @@ func TestStatusNamesBrokenStandbyCopies(t *testing.T) {
 	c.awaitStatus("error: Node h1 lacks the disk space")
 
 	c.must(os.Remove(filler.Name()), os.Remove(table))
-	c.fails("", "volume", "sync", "data")
+	c.ok("(?s)warning: volume data was emptied.*the copy contains all writes", "volume", "sync", "data")
 	c.awaitStatus("error: Volume data was emptied")
 	c.ok("", "volume", "rm", "--standby", "--yes", "data")
 	c.eventually("", "volume", "sync", "data")

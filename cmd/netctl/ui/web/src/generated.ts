@@ -496,6 +496,9 @@ export type StandbyStatus = {
   SourceDown: boolean;
   Stopped?: string;
   Error?: string;
+  Replaced?: boolean;
+  FetchingImages?: boolean;
+  ImageError?: string;
 };
 
 /** See ui.subnet. */
