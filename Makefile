@@ -192,7 +192,7 @@ bench-volumes: setup build ## move volumes beside rsync, and move PostgreSQL und
 bench-standby: setup build ## measure standby copies: the pause, a round beside rsync, pgbench and a failover
 	@$(PACKAGES) volumes
 	test/system/stacks/build postgres
-	go run ./bench/volumes -rounds 3 -only standby-1g,standby-10k,standby-100k,standby-pgbench,standby-10g-xfs $(BENCH)
+	go run ./bench/volumes -rounds 3 -only standby-1g,standby-10k,standby-100k,standby-library,standby-pgbench,standby-10g-xfs $(BENCH)
 
 bench-https: setup build ## compare the HTTPS proxy with Traefik, Caddy, nginx and HAProxy
 	@$(PACKAGES) https

@@ -54,6 +54,7 @@ func run(ctx context.Context) error {
 		{Name: "standby-10g-xfs", Run: b.standbyRounds(fileSet{files: 40, size: largeFile, xfs: true})},
 		{Name: "standby-10k", Run: b.standbyRounds(fileSet{files: 10_000, size: 10_000})},
 		{Name: "standby-100k", Run: b.standbyRounds(fileSet{files: 100_000, size: 10_000})},
+		{Name: "standby-library", Run: b.standbyLibrary},
 		{Name: "standby-pgbench", Run: b.standbyDatabase},
 	})
 	if err != nil {
