@@ -305,6 +305,31 @@ func TestRestoredVolume(t *testing.T) {
 	}
 }
 
+// The managers learn of the copy's first round only after its volume has continued from older data on another node.
+func TestMoveKeepsACopyWithUnknownRounds(t *testing.T) {
+	m := newRoundModel(t)
+	move := func(to string) {
+		m.must(nil, m.startMove("data", to))
+		m.source, m.volume.report = to, api.StandbyReport{}
+		m.settle()
+	}
+	move("n3")
+	image, copies, nodes := m.volume, m.copies(), m.view().Nodes()
+	m.writeAndCopy()
+	m.kill("n1")
+	m.volume = image
+	m.restoreManagers(copies, nodes)
+	move("n2")
+	m.revive("n1")
+	m.settle()
+	move("n1")
+	m.writeAndCopy()
+	m.writeAndCopy()
+	if s := m.view().Standbys("data")[0]; s.From != "n3" || !strings.Contains(s.Stopped, "newer data") {
+		t.Errorf("the oldest copy is %+v", s)
+	}
+}
+
 func TestNumberedCopiesAreSuperseded(t *testing.T) {
 	m := newRoundModel(t)
 	m.kill("n2")

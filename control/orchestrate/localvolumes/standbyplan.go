@@ -151,7 +151,7 @@ func followOrigin(v View, s *api.VolumeStandby, volume string, o *api.StandbyOri
 		return "has failed over" // a copy that the failover did not use can contain later writes
 	case !isBound():
 		*o = api.StandbyOrigin{NodeID: last.To, Moved: numbersRounds(v)}
-		if s.Round != 0 { // the move would have been aborted if its source had been older
+		if o.Moved { // the move would have been aborted if its source had been older
 			s.NextRound = cmp.Or(s.NextRound, s.Round+1)
 		}
 	}

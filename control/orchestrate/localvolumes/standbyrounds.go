@@ -142,7 +142,7 @@ func (p *standbyPlanner) followRounds(s *api.VolumeStandby) {
 // their NextRound now.
 func (p *standbyPlanner) resume(s *api.VolumeStandby) {
 	for _, other := range p.copiesOf(s.From, s.Volumes) {
-		if other.Round != 0 {
+		if numbersRounds(p.v) {
 			other.NextRound = cmp.Or(other.NextRound, other.Round+1)
 		}
 	}
