@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"net/url"
+	"strings"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -19,9 +21,7 @@ import (
 	"shoal/control/api"
 	"shoal/control/api/labels"
 	"shoal/control/api/routes"
-	"shoal/control/api/validate"
 	"shoal/control/backup"
-	"shoal/control/overview"
 	"shoal/control/store"
 )
 
@@ -46,9 +46,9 @@ Do not run this command in a rehearsal, because both clusters would then write
 to the same repository.`,
 		Example: "  netctl backup resume",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			v, err := settledState(cmd.Context(), docker)
+			plan, err := settledPlan(cmd.Context(), docker, nil)
 			if err == nil {
-				err = checkRestored(v)
+				err = checkRestored(plan)
 			}
 			if err != nil {
 				return err
@@ -70,14 +70,14 @@ and waits for it. If it cannot update a copy, it uploads the older data and
 exits with status 1.`,
 		Example: "  netctl backup now",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			v, err := clusterState(cmd.Context(), docker)
+			plan, err := backupPlan(cmd.Context(), docker, nil)
 			if err != nil {
 				return err
 			}
-			if s := v.ServiceByName(restic.JobName); s == nil || s.Spec.Labels[labels.Backup] == "" {
+			if plan.Job == "" {
 				return errors.New("backups are not set up: run `netctl backup schedule`")
 			}
-			if backupsPaused(v) {
+			if plan.Paused() {
 				return errors.New("backups are paused: unless this is a rehearsal, run `netctl backup resume`")
 			}
 			return runBackup(cmd.Context(), docker)
@@ -92,22 +92,39 @@ func backupScheduleCommand(docker command.Cli) *cobra.Command {
 		Short: "Upload all standby copies and the cluster state regularly",
 		Long: `Upload all standby copies and the cluster state regularly.
 
-The command creates the repository if necessary, stores its credentials in a
-secret, creates the cron job shoal-backup, and waits for the first backup. Run
-it again to replace all settings and credentials.`,
+The command creates the repository if necessary, and adds a key for the nodes,
+which never receive your password. It then creates the cron job shoal-backup,
+and waits for the first backup. Run it again to replace all settings and
+credentials, and after you have changed the repository's password.`,
 		Example: `  netctl backup schedule
   netctl backup schedule --cron @hourly --ssh-key backup_key --ssh-known-hosts hosts.txt`,
-		RunE: func(cmd *cobra.Command, _ []string) error { return scheduleBackup(cmd.Context(), docker, job) },
+		RunE: func(cmd *cobra.Command, _ []string) error { return scheduleBackup(cmd.Context(), docker, &job) },
 	}
 	f := cmd.Flags()
 	f.StringVar(&job.Schedule, "cron", "0 3 * * *", "Cron expression, in UTC")
 	f.StringVar(&job.Timeout, "timeout", "6h", "Time limit of a run")
 	f.StringVar(&job.Keep, "keep", "--keep-within 2d --keep-daily 14 --keep-weekly 8",
 		`Options of restic forget, or "" to keep all backups`)
-	f.StringVar(&job.Image, "image", "restic/restic:latest", "Image with restic and a shell")
+	f.StringVar(&job.Image, "image", restic.DefaultImage, "Image with restic and a shell")
 	f.StringVar(&job.SSHKey, "ssh-key", "", "File with the private key for an SFTP repository, without a passphrase")
 	f.StringVar(&job.KnownHosts, "ssh-known-hosts", "", "File with the host key of the SFTP server")
 	return cmd
+}
+
+// backupPlan requests the managers' plan. Only a restore passes uploads.
+func backupPlan(ctx context.Context, docker command.Cli, uploads []backup.Upload) (backup.Plan, error) {
+	ctx, cancel := context.WithTimeout(ctx, snapshotTimeout)
+	defer cancel()
+	request := backup.PlanRequest{Uploads: uploads}
+	plan, err := client.BackupPlan.Send(ctx, untimedClient(docker), nil, request)
+	if client.StatusOf(err) != http.StatusNotFound {
+		return plan, err
+	}
+	v, err := clusterState(ctx, docker) // a manager of release 6 lacks the route
+	if err != nil {
+		return plan, err
+	}
+	return backup.NewPlan(time.Now(), v, request), nil
 }
 
 func clusterState(ctx context.Context, docker command.Cli) (*store.View, error) {
@@ -125,43 +142,47 @@ func clusterState(ctx context.Context, docker command.Cli) (*store.View, error) 
 	return state.View(), nil
 }
 
-func backupsPaused(v *store.View) bool {
-	s := v.ServiceByName(restic.JobName)
-	return s != nil && labels.Value(s.Spec.Labels, labels.Backup) == labels.BackupPaused
-}
-
 // checkRestored returns an error while a service of a restored cluster waits for its data.
-func checkRestored(v *store.View) error {
-	for _, b := range backup.LostVolumes(v) {
-		if backupsPaused(v) && isNeeded(v, b) {
-			return fmt.Errorf("%s is not restored yet: run `netctl backup restore`", b.Volume)
+func checkRestored(plan backup.Plan) error {
+	for _, lost := range plan.Lost {
+		if plan.Paused() && lost.Needed {
+			return fmt.Errorf("%s is not restored yet: run `netctl backup restore`", lost.Volume)
 		}
 	}
 	return nil
 }
 
-func scheduleBackup(ctx context.Context, docker command.Cli, job restic.Job) error {
+func scheduleBackup(ctx context.Context, docker command.Cli, job *restic.Job) error {
+	err := job.ReadEnvironment(ctx)
 	spec, c := job.Spec(), docker.Client()
-	secrets, err := job.Secrets()
 	if _, invalid := labels.Parse(spec.Labels); err != nil || invalid != nil {
 		return errors.Join(err, invalid)
 	}
-	v, err := settledState(ctx, docker)
+	plan, err := settledPlan(ctx, docker, nil)
 	if err != nil {
 		return err
 	}
-	old := v.ServiceByName(spec.Name)
-	if old != nil && old.Spec.Labels[labels.Backup] == "" {
+	old, err := c.ServiceInspect(ctx, spec.Name, engine.ServiceInspectOptions{})
+	switch {
+	case err != nil && !errdefs.IsNotFound(err):
+		return err
+	case err == nil && plan.Job == "":
 		return fmt.Errorf("another service is named %s: remove it first", spec.Name)
+	case plan.Unsupported != "":
+		return errors.New(plan.Unsupported)
 	}
-	if err := errors.Join(validate.LabelVersions(spec.Labels, v.Cluster(), v.Nodes), checkRestored(v)); err != nil {
+	if err := checkRestored(plan); err != nil {
 		return err
 	}
-	if err := restic.Prepare(ctx, v.Cluster().ID); err != nil {
+	if err := job.Prepare(ctx, plan.ClusterID); err != nil {
 		return err
 	}
 	const owner = "netctl.backup" // marks the job's secrets
-	for target, content := range secrets {
+	previous, err := c.SecretList(ctx, engine.SecretListOptions{Filters: engine.Filters{}.Add("label", owner)})
+	if err != nil {
+		return err
+	}
+	for target, content := range job.Secrets {
 		secret := swarm.SecretSpec{Data: content}
 		secret.Name, secret.Labels = spec.Name+"-"+api.NewID(), map[string]string{owner: labels.On}
 		created, err := c.SecretCreate(ctx, engine.SecretCreateOptions{Spec: secret})
@@ -174,38 +195,29 @@ func scheduleBackup(ctx context.Context, docker command.Cli, job restic.Job) err
 			File: &swarm.SecretReferenceFileTarget{Name: target, UID: "0", GID: "0", Mode: 0o400},
 		})
 	}
-	if old == nil {
+	if s := old.Service; s.ID == "" {
 		_, err = c.ServiceCreate(ctx, engine.ServiceCreateOptions{Spec: spec})
 	} else {
-		spec.TaskTemplate.ForceUpdate = old.Spec.TaskTemplate.ForceUpdate
-		_, err = c.ServiceUpdate(ctx, old.ID, engine.ServiceUpdateOptions{Version: old.Version, Spec: spec})
+		spec.TaskTemplate.ForceUpdate = s.Spec.TaskTemplate.ForceUpdate
+		_, err = c.ServiceUpdate(ctx, s.ID, engine.ServiceUpdateOptions{Version: s.Version, Spec: spec})
 	}
 	if err != nil {
 		return err
 	}
-	for _, s := range store.All[*api.Secret](v) {
-		if s.Spec.Labels[owner] != "" {
-			_, err := c.SecretRemove(ctx, s.ID, engine.SecretRemoveOptions{})
-			if err != nil && !errdefs.IsNotFound(err) {
-				fmt.Fprintln(docker.Err(), "WARNING: failed to remove the previous credentials:", err)
-			}
+	for _, s := range previous.Items {
+		if _, err := c.SecretRemove(ctx, s.ID, engine.SecretRemoveOptions{}); err != nil && !errdefs.IsNotFound(err) {
+			fmt.Fprintln(docker.Err(), "WARNING: failed to remove the previous credentials:", err)
 		}
 	}
 	return runBackup(ctx, docker)
 }
 
-// syncCopies updates all current standby copies. It continues after a copy has failed.
-func syncCopies(ctx context.Context, docker command.Cli) (failed error) {
-	copies, err := client.StandbyList.Call(ctx, daemonClient(docker), nil)
-	if err != nil {
-		return err
-	}
-	for _, s := range copies {
-		if s.Stopped != "" || len(s.Volumes) == 0 {
-			continue
-		}
-		fmt.Fprintf(docker.Out(), "Updating %s.\n", standbyName(s))
-		query := url.Values{"name": {s.Volumes[0]}, "from": {s.From}}
+// syncCopies updates the standby copies of the volumes. It continues after a copy has failed.
+func syncCopies(ctx context.Context, docker command.Cli, volumes []backup.NodeVolume) (failed error) {
+	for _, v := range volumes {
+		name := fmt.Sprintf("the standby copy of %s of node %s", v.Volume, oneLine(v.Hostname))
+		fmt.Fprintf(docker.Out(), "Updating %s.\n", name)
+		query := url.Values{"name": {v.Volume}, "from": {v.NodeID}}
 		requested, err := client.StandbySync.Call(ctx, daemonClient(docker), query)
 		if err == nil {
 			_, err = awaitSync(ctx, docker, query, requested)
@@ -214,7 +226,7 @@ func syncCopies(ctx context.Context, docker command.Cli) (failed error) {
 			return ctx.Err()
 		}
 		if err != nil {
-			failed = errors.Join(failed, fmt.Errorf("failed to update %s: %w", standbyName(s), err))
+			failed = errors.Join(failed, fmt.Errorf("failed to update %s: %w", name, err))
 		}
 	}
 	return failed
@@ -222,28 +234,35 @@ func syncCopies(ctx context.Context, docker command.Cli) (failed error) {
 
 // runBackup updates the standby copies, runs the job, and reports what the backup lacks.
 func runBackup(ctx context.Context, docker command.Cli) error {
-	outdated := syncCopies(ctx, docker) // one volume must not prevent the backup of the other volumes
+	plan, err := backupPlan(ctx, docker, nil)
+	if err != nil {
+		return err
+	}
+	outdated := syncCopies(ctx, docker, plan.Copies) // one volume must not prevent the backup of the other volumes
 	if err := ctx.Err(); err != nil {
 		return err
+	}
+	if outdated != nil {
+		outdated = fmt.Errorf("the backup runs without the latest writes: %w", outdated)
 	}
 	fmt.Fprintln(docker.Out(), "Uploading a backup. It continues if you press Ctrl-C.")
 	update := serviceCommand(docker)
 	update.SilenceErrors, update.SilenceUsage = true, true
-	update.SetArgs([]string{"update", "--quiet", "--force", "--label-add", labels.Backup + "=on", restic.JobName})
-	if err := update.ExecuteContext(ctx); err != nil {
-		return fmt.Errorf("%w\nSee `netctl service logs %s`", err, restic.JobName)
+	update.SetArgs([]string{"update", "--quiet", "--force", "--label-add", labels.Backup + "=on", backup.JobName})
+	failed := update.ExecuteContext(ctx)
+	if failed != nil {
+		failed = fmt.Errorf("%w\nSee `netctl service logs %s`", failed, backup.JobName)
 	}
-	v, err := clusterState(ctx, docker)
-	if err != nil {
+	plan, err = backupPlan(ctx, docker, nil)
+	for _, warning := range plan.Warnings {
+		fmt.Fprintf(docker.Err(), "WARNING: %s. See `netctl status`.\n", oneLine(warning))
+	}
+	if len(plan.Unprotected) > 0 {
+		fmt.Fprintf(docker.Out(), "Not backed up, because a label excludes it or no service mounts it: %s.\n",
+			oneLine(strings.Join(plan.Unprotected, ", ")))
+	}
+	if err := errors.Join(outdated, failed, err); err != nil {
 		return err
-	}
-	if s := v.ServiceByName(restic.JobName); s != nil {
-		for _, p := range overview.OfService(time.Now(), v, s, v.TasksByService(s.ID)).Problems {
-			fmt.Fprintf(docker.Err(), "WARNING: %s: %s. See `netctl status`.\n", p.Title, oneLine(p.Reason))
-		}
-	}
-	if outdated != nil {
-		return fmt.Errorf("the backup was uploaded without the latest writes: %w", outdated)
 	}
 	fmt.Fprintln(docker.Out(), "The backup is uploaded. Keep its password and credentials outside the cluster.")
 	return nil

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/url"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/docker/cli/cli/command"
@@ -15,11 +16,8 @@ import (
 
 	"shoal/cmd/netctl/client"
 	"shoal/cmd/netctl/restic"
-	"shoal/control/api"
 	"shoal/control/backup"
-	"shoal/control/orchestrate"
 	"shoal/control/orchestrate/localvolumes"
-	"shoal/control/store"
 	"shoal/internal/wait"
 )
 
@@ -47,81 +45,85 @@ If all managers are lost, run "netctl install --restore restic:" first.`,
 			if err != nil {
 				return err
 			}
-			tooNew := func(u backup.Upload) bool { return before != "" && u.Time.After(limit) }
-			return restoreVolumes(cmd.Context(), docker, slices.DeleteFunc(uploads, tooNew), volumes)
+			uploads = slices.DeleteFunc(uploads, func(u backup.Upload) bool { return before != "" && u.Time.After(limit) })
+			return restoreVolumes(cmd.Context(), docker, newestUploads(uploads), volumes)
 		},
 	}
 	cmd.Flags().StringVar(&before, "before", "", "Ignore the backups after this time (RFC 3339)")
 	return cmd
 }
 
-// settledState returns the cluster's state. The nodes of a restored snapshot are ready until they miss heartbeats.
-func settledState(ctx context.Context, docker command.Cli) (*store.View, error) {
+// newestUploads keeps the first upload of each set of volumes, so that the request to the managers stays small.
+func newestUploads(uploads []backup.Upload) (newest []backup.Upload) {
+	seen := map[string]bool{}
+	for _, u := range uploads {
+		if key := u.Hostname + "," + strings.Join(u.Tags, ","); !seen[key] {
+			seen[key], newest = true, append(newest, u)
+		}
+	}
+	return newest
+}
+
+// settledPlan waits for the lost nodes of a restored snapshot, which are ready until they miss heartbeats.
+func settledPlan(ctx context.Context, docker command.Cli, uploads []backup.Upload) (backup.Plan, error) {
 	for began, first := time.Now(), true; ; first = false {
-		v, err := clusterState(ctx, docker)
-		if err != nil || !backupsPaused(v) || !backup.HasSavedNodes(v) {
-			return v, err
+		plan, err := backupPlan(ctx, docker, uploads)
+		if err != nil || !plan.Settling {
+			return plan, err
 		}
 		if time.Since(began) > lostNodeTimeout {
 			fmt.Fprintln(docker.Out(), "Some nodes of the snapshot are still running, and keep their volumes.")
-			return v, nil
+			return plan, nil
 		}
 		if first {
 			fmt.Fprintln(docker.Out(), "Waiting until the lost nodes are down...")
 		}
 		if err := wait.Sleep(ctx, time.Second); err != nil {
-			return nil, err
+			return plan, err
 		}
 	}
-}
-
-func isNeeded(v *store.View, b *api.VolumeBinding) bool {
-	return len(localvolumes.ServicesUsing(v, b.Volume, b.NodeID)) > 0
 }
 
 // restoreVolumes restores the named volumes, or all lost volumes. It continues after a volume has failed.
 func restoreVolumes(ctx context.Context, docker command.Cli, uploads []backup.Upload, names []string) (failed error) {
-	v, err := settledState(ctx, docker)
+	plan, err := settledPlan(ctx, docker, uploads)
 	if err != nil {
 		return err
 	}
-	if !slices.ContainsFunc(uploads, func(u backup.Upload) bool { return u.Hostname == v.Cluster().ID }) {
+	if !slices.ContainsFunc(uploads, func(u backup.Upload) bool { return u.Hostname == plan.ClusterID }) {
 		return errors.New("the repository contains no backup of this cluster: check RESTIC_REPOSITORY and --before, " +
 			"or restore the cluster with `netctl install --restore restic:`")
 	}
-	lost, restored := backup.LostVolumes(v), 0
 	for _, name := range names {
-		if !slices.ContainsFunc(lost, func(b *api.VolumeBinding) bool { return b.Volume == name }) {
+		if !slices.ContainsFunc(plan.Lost, func(lost backup.LostVolume) bool { return lost.Volume == name }) {
 			return fmt.Errorf("no bound volume named %s is lost: to replace its data, scale its services to 0, and "+
 				"remove the volume on its node", name)
 		}
 	}
-	for _, b := range lost {
-		u, found := backup.FindUpload(v, uploads, b)
-		switch standby := localvolumes.NewestStandby(v, b.Volume, b.NodeID); {
-		case len(names) > 0 && !slices.Contains(names, b.Volume), len(names) == 0 && !found && !isNeeded(v, b):
-			continue
-		case len(names) == 0 && standby != nil && !orchestrate.Down(v.Node(standby.To)):
-			err = errors.New("it has a standby copy: use `netctl volume failover`, or name the volume in this command")
-		case !found:
-			err = fmt.Errorf("it has no backup: to start without its data, run `netctl volume release --from %s %s`",
-				b.NodeID, localvolumes.Arg(b.Volume))
-		default:
-			err = restoreVolume(ctx, docker, v, b, u)
-		}
-		if err != nil {
-			failed = errors.Join(failed, fmt.Errorf("%s of node %s was not restored: %w", b.Volume, b.Hostname, err))
+	restored, tried := 0, map[backup.NodeVolume]bool{}
+	isNext := func(lost backup.LostVolume) bool {
+		selected := slices.Contains(names, lost.Volume) || len(names) == 0 && (lost.Upload != nil || lost.Needed)
+		return selected && !tried[lost.NodeVolume]
+	}
+	// Each volume needs a new plan, because it must follow the volumes that were restored before it.
+	for i := slices.IndexFunc(plan.Lost, isNext); i >= 0; i = slices.IndexFunc(plan.Lost, isNext) {
+		lost := plan.Lost[i]
+		tried[lost.NodeVolume] = true
+		if err := restoreVolume(ctx, docker, lost, len(names) > 0); err != nil {
+			err = fmt.Errorf("%s of node %s was not restored: %w", lost.Volume, oneLine(lost.Hostname), err)
+			failed = errors.Join(failed, err)
 		} else {
-			restored++
+			// The target is lost too until it has reported the volume.
+			restored, tried[lost.Target] = restored+1, true
 		}
-		if v, err = clusterState(ctx, docker); err != nil {
+		if plan, err = backupPlan(ctx, docker, uploads); err != nil {
 			return errors.Join(failed, err)
 		}
 	}
 	fmt.Fprintf(docker.Out(), "Restored volumes: %d.\n", restored)
-	if backupsPaused(v) {
-		warnAboutImages(ctx, docker, v)
-		if slices.ContainsFunc(v.Nodes(), orchestrate.Down) {
+	if plan.Paused() {
+		warnAboutImages(ctx, docker, plan.Images)
+		if plan.NodesDown {
 			fmt.Fprintln(docker.Out(), "Remove the nodes that will not return with `netctl node rm --force`.")
 		}
 		fmt.Fprintln(docker.Out(), "Backups are paused. Unless this is a rehearsal, run `netctl backup resume`.")
@@ -129,47 +131,48 @@ func restoreVolumes(ctx context.Context, docker command.Cli, uploads []backup.Up
 	return failed
 }
 
-func restoreVolume(ctx context.Context, docker command.Cli, v *store.View, b *api.VolumeBinding, u backup.Upload,
-) error {
-	n, rejection, err := backup.RestoreTarget(v, b, u)
-	if err != nil {
-		return err
+func restoreVolume(ctx context.Context, docker command.Cli, lost backup.LostVolume, named bool) error {
+	switch {
+	case lost.HasStandby && !named:
+		return errors.New("it has a standby copy: use `netctl volume failover`, or name the volume in this command")
+	case lost.Upload == nil:
+		return fmt.Errorf("it has no backup: to start without its data, run `netctl volume release --from %s %s`",
+			lost.NodeID, localvolumes.Arg(lost.Volume))
+	case lost.Error != "":
+		return errors.New(lost.Error)
 	}
-	host := oneLine(n.Description.Hostname)
-	fmt.Fprintf(docker.Out(), "restoring %s on %s, as of %s\n", b.Volume, host, u.Time.UTC().Format(time.RFC3339))
-	if rejection != "" {
-		fmt.Fprintf(docker.Err(), "WARNING: node %s cannot run %s: update the service or the node\n", host, rejection)
+	host, asOf := oneLine(lost.Target.Hostname), lost.Upload.Time.UTC().Format(time.RFC3339)
+	if slices.Contains(lost.Upload.Tags, backup.LiveTag) {
+		asOf += " or later (uploaded live)"
 	}
-	return restic.Dump(ctx, u.ID, b.Volume, func(archive io.Reader) error {
-		query := url.Values{"name": {b.Volume}, "node": {n.ID}, "replaces": {b.NodeID}, "strip-components": {"2"}}
+	fmt.Fprintf(docker.Out(), "restoring %s on %s, as of %s\n", lost.Volume, host, asOf)
+	if lost.Rejection != "" {
+		fmt.Fprintf(docker.Err(), "WARNING: node %s cannot run %s: update the service or the node\n", host,
+			lost.Rejection)
+	}
+	return restic.Dump(ctx, lost.Upload.ID, lost.Volume, func(archive io.Reader) error {
+		query := url.Values{
+			"name": {lost.Volume}, "node": {lost.Target.NodeID}, "replaces": {lost.NodeID}, "strip-components": {"2"},
+		}
 		result, err := client.VolumeImportStripped.Send(ctx, untimedClient(docker), query, archive)
 		if err == nil && len(result.BoundTo) > 0 {
 			return fmt.Errorf("its node has returned or is moving it: to use the backup, run `netctl volume move "+
-				"--no-copy --from %s %s %s`", b.NodeID, b.Volume, host)
+				"--no-copy --from %s %s %s`", lost.NodeID, lost.Volume, host)
 		}
 		return err
 	})
 }
 
 // warnAboutImages names the images that no registry provides.
-func warnAboutImages(ctx context.Context, docker command.Cli, v *store.View) {
-	for _, s := range v.Services() {
-		container := s.Spec.TaskTemplate.ContainerSpec
-		if container == nil || container.Image == api.UIImage || slices.ContainsFunc(v.TasksByService(s.ID),
-			func(t *api.Task) bool { return !t.StartedAt.IsZero() && !orchestrate.Down(v.Node(t.NodeID)) }) {
-			continue
-		}
-		var options engine.DistributionInspectOptions
-		if auth, err := store.Find[*api.RegistryAuth](v, s.RegistryAuth); s.RegistryAuth != "" && err == nil {
-			options.EncodedRegistryAuth = auth.Auth
-		}
+func warnAboutImages(ctx context.Context, docker command.Cli, images []backup.Image) {
+	for _, image := range images {
 		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-		image := s.ImageDigests.Ref(container.Image, api.AnyArchitecture)
-		_, err := docker.Client().DistributionInspect(ctx, image, options)
+		options := engine.DistributionInspectOptions{EncodedRegistryAuth: image.Auth}
+		_, err := docker.Client().DistributionInspect(ctx, image.Ref, options)
 		cancel()
 		if err != nil {
 			fmt.Fprintf(docker.Err(), "WARNING: no registry provides the image %s of service %s: load the image, or "+
-				"build and deploy it again\n", oneLine(container.Image), s.Spec.Name)
+				"build and deploy it again\n", oneLine(image.Name), image.Service)
 		}
 	}
 }

@@ -37,6 +37,14 @@ func openBackup(ctx context.Context, out io.Writer, path string) (io.ReadCloser,
 	return io.NopCloser(content), err
 }
 
+// openSnapshot decrypts a snapshot with the file of --identity, or an off-site snapshot with restic's password.
+func openSnapshot(ctx context.Context, docker command.Cli, snapshot io.Reader, identity string) (io.Reader, error) {
+	if identity != "" {
+		return decryptSnapshot(snapshot, docker.In(), identity)
+	}
+	return snapshots.DecryptOffsite(snapshot, func() (string, error) { return restic.Password(ctx) })
+}
+
 // readBackup reads and validates the snapshot for netctl install --restore.
 func readBackup(ctx context.Context, docker command.Cli, path string, o restoreOptions) (*provision.Backup, error) {
 	f, err := openBackup(ctx, docker.Out(), path)
@@ -44,10 +52,8 @@ func readBackup(ctx context.Context, docker command.Cli, path string, o restoreO
 		return nil, fmt.Errorf("--restore: %w", err)
 	}
 	defer f.Close()
-	source, unlockKey := io.Reader(f), ""
-	if o.identity != "" {
-		source, err = decryptSnapshot(f, docker.In(), o.identity)
-	}
+	source, err := openSnapshot(ctx, docker, f, o.identity)
+	unlockKey := ""
 	if err == nil && o.unlockKey != "" {
 		unlockKey, err = readUnlockKey(docker.In(), o.unlockKey)
 	}

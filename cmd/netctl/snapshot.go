@@ -185,16 +185,13 @@ func restoreSnapshot(ctx context.Context, docker command.Cli, path string, query
 	switch {
 	case err == nil:
 		defer f.Close()
-		request.Body = f
+		if request.Body, err = openSnapshot(ctx, docker, f, o.identity); err != nil {
+			return err
+		}
 	case errors.Is(err, fs.ErrNotExist) && path == filepath.Base(path) && o.identity == "":
 		request.Query.Set("name", path)
 	default:
 		return err
-	}
-	if o.identity != "" {
-		if request.Body, err = decryptSnapshot(f, docker.In(), o.identity); err != nil {
-			return err
-		}
 	}
 	if o.unlockKey != "" {
 		key, err := readUnlockKey(docker.In(), o.unlockKey)

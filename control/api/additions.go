@@ -127,6 +127,7 @@ var additions = withKinds(map[string]addition{
 
 	"service.Losses":            {labels.LossVersion, "records of lost data"},
 	"service.FormerlyWritable":  {labels.LossVersion, "records of earlier mounts"},
+	"volumebinding.Live":        {labels.ExclusionVersion, "live backups"},
 	"volumebinding.Removed":     {labels.LossVersion, "records of earlier mounts"},
 	"service.ConfirmedArchives": {labels.LossVersion, "confirmed uploads"},
 	"task.Observed.FilesKept":   {labels.LossVersion, "confirmed uploads"},

@@ -133,6 +133,8 @@ type VolumeBinding struct {
 	Confirmed bool `json:",omitempty"`
 	// Released is set for a copy that an operator has given up or moved away. Its tasks stop, and it attracts no tasks.
 	Released bool `json:",omitempty"`
+	// Live tells the node that the backup job uploads the volume itself, because it has no standby copy.
+	Live bool `json:",omitempty"`
 	// Removed describes the removed services that have claims.
 	Removed []RemovedService `json:",omitempty"`
 }

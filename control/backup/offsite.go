@@ -16,7 +16,8 @@ import (
 	"shoal/control/store"
 )
 
-// Upload is a restic snapshot of the backup job. It contains the cluster's state, or the volumes of one standby copy.
+// Upload is a restic snapshot of the backup job. It contains the cluster's state, the volumes of one standby copy,
+// or one live volume.
 type Upload struct {
 	ID   string
 	Time time.Time
@@ -30,6 +31,9 @@ const (
 	VolumeTag = "volume="
 	NodeTag   = "node="
 )
+
+// LiveTag marks an upload that was read while its tasks were running.
+const LiveTag = "live"
 
 // IsCluster reports whether the upload contains the cluster's state.
 func (u Upload) IsCluster() bool { return slices.Contains(u.Tags, "cluster") }

@@ -27,6 +27,7 @@ func labelRules(r *validate.Violations, spec *swarm.ServiceSpec) {
 	validate.ScaleRules(r, spec)
 	validate.MoveRules(r, spec)
 	validate.FailoverRules(r, spec)
+	validate.ExclusionRules(r, spec)
 	validate.ImageUpdateRules(r, spec)
 	validate.AllowRules(r, spec, settings)
 	stayRules(r, spec)

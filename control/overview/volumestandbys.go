@@ -20,6 +20,9 @@ const (
 	minLate       = time.Minute
 )
 
+// LateAfter returns the age at which a standby copy is overdue.
+func LateAfter(s *api.VolumeStandby) time.Duration { return max(lateIntervals*s.Interval, minLate) }
+
 // deletionTime is how long a node may take to delete a copy without a notice.
 const deletionTime = 10 * time.Minute
 
@@ -102,7 +105,7 @@ func (f *Findings) ofStandby(v View, s *api.VolumeStandby, to *api.Node) Problem
 		p.Code = problem.StandbySpace
 	case r.Failure == api.StandbyPauseExceeded:
 		p.Code = problem.StandbyPause
-	case r.Failure == api.StandbyDamaged, f.passed(p.Since.Add(max(lateIntervals*s.Interval, minLate))):
+	case r.Failure == api.StandbyDamaged, f.passed(p.Since.Add(LateAfter(s))):
 		p.Code, p.Reason = problem.StandbyLate, cmp.Or(p.Reason, "the round has not ended")
 	case orchestrate.Down(to):
 		return Problem{Code: problem.StandbyTargetDown, Since: to.DownSince, Reason: f.standbyAge(v, s)}
@@ -151,7 +154,7 @@ func (c *serviceCheck) unprotected() {
 		i := slices.IndexFunc(b.Claims, func(claim api.VolumeClaim) bool { return claim.Service == c.name })
 		n := c.view.Node(b.NodeID)
 		if i < 0 || policy.Declined || orchestrate.Down(n) || !n.HasLocalVolume(b.Volume) ||
-			localvolumes.CurrentStandby(c.view, b.Volume, b.NodeID) != nil {
+			localvolumes.CurrentStandby(c.view, b.Volume, b.NodeID) != nil || localvolumes.ExcludedBy(c.view, b) != "" {
 			continue
 		}
 		source := c.writtenSource(b.Volume, b.Claims[i].Slot)

@@ -46,7 +46,7 @@ type ClusterVolumes interface {
 
 // Backups provides the data that the tasks of the backup job upload. *offsite.Uploads implements it.
 type Backups interface {
-	// Mounts returns read-only mounts whose contents do not change until Release. It may be repeated.
+	// Mounts returns the mounts with the data that the task uploads. It may be repeated.
 	Mounts(ctx context.Context, t *api.Task, assigned Assigned) ([]mount.Mount, error)
 	// Release is called for any task whose container has stopped.
 	Release(task string) error

@@ -3,6 +3,7 @@ package daemon
 import (
 	"net/http"
 	"net/http/pprof"
+	"time"
 
 	"shoal/control/api/routes"
 	"shoal/control/backup"
@@ -33,6 +34,7 @@ func (d *Daemon) routes(engine *engineapi.API, swarm *dockerapi.API) *wire.Route
 	rt.Handle(routes.SnapshotSave, d.saveSnapshot)
 	rt.Handle(routes.SnapshotRestore, d.restoreSnapshot(false))
 	rt.Handle(routes.SnapshotCheck, d.restoreSnapshot(true))
+	rt.Handle(routes.BackupPlan, d.planBackup)
 	mountProfiles(rt)
 	return rt
 }
@@ -52,6 +54,18 @@ func (d *Daemon) saveSnapshot(w http.ResponseWriter, r *http.Request, _ map[stri
 	}
 	w.Header().Set("Content-Type", "application/gzip")
 	return backup.Write(w, view)
+}
+
+func (d *Daemon) planBackup(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+	view, err := d.cluster.Snapshot(r.Context())
+	if err != nil {
+		return err
+	}
+	var request backup.PlanRequest
+	if err := wire.ReadJSON(r, &request); err != nil {
+		return err
+	}
+	return wire.WriteJSON(w, http.StatusOK, backup.NewPlan(time.Now(), view, request))
 }
 
 // restoreSnapshot returns the handler of a restore. A dry run has its own route, because an older daemon would ignore a

@@ -3,6 +3,7 @@ package daemon
 import (
 	"context"
 	"path/filepath"
+	"sync"
 
 	"shoal/control/store"
 	"shoal/node/offsite"
@@ -22,7 +23,8 @@ func (d *Daemon) openStandbys() (*standby.Keeper, error) {
 		return nil, err
 	}
 	d.uploads, err = offsite.New(context.Background(), offsite.Config{
-		TasksDir: filepath.Join(d.path("agent"), "tasks"), Standbys: keeper, Stop: d.host.Runtime.Stop,
+		TasksDir: filepath.Join(d.path("agent"), "tasks"), Standbys: keeper, Volumes: d.volumes,
+		Stop:  d.host.Runtime.Stop,
 		State: func(ctx context.Context) (*store.View, error) { return d.cluster.Snapshot(ctx) },
 	})
 	if err != nil {
@@ -32,6 +34,9 @@ func (d *Daemon) openStandbys() (*standby.Keeper, error) {
 }
 
 func (n *member) runStandbys(ctx context.Context) {
+	var uploads sync.WaitGroup
+	defer uploads.Wait()
+	uploads.Go(func() { n.d.uploads.Run(ctx, n.cfg.State.NodeID, n.agent.Assigned, n.d.cfg.Logger) })
 	n.d.standbys.Run(ctx, standby.Member{
 		NodeID: n.cfg.State.NodeID, Assigned: n.agent.Assigned, Post: n.peerClient.Post,
 		FetchImage: moverNode{n}.FetchImage,

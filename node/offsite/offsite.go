@@ -5,16 +5,19 @@
 //
 //	cluster-id                the ID of the cluster
 //	cluster                   a snapshot of the cluster's state, on managers
-//	prune                     exists on one manager, which removes old backups
-//	incomplete                the names of the volumes whose standby copy is not complete, if any
-//	volumes/ID/NAME/_data     a volume of the standby copy ID
-//	volumes/ID/.time, .tags   the time and the tags of that copy's upload
+//	prune                     exists on the manager that maintains the repository, and lists the nodes that run the job
+//	incomplete                the volumes whose current data is not uploaded, if any
+//	signals/copies-read       created by the task, so that rounds continue during the rest of its work
+//	volumes/ID/NAME/_data     a volume of the standby copy ID, or a live volume if ID starts with "live-"
+//	volumes/ID/.time, .tags   the time and the tags of that upload
 package offsite
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -30,15 +33,21 @@ import (
 	"shoal/control/api/labels"
 	"shoal/control/backup"
 	"shoal/control/orchestrate"
+	"shoal/control/overview"
 	"shoal/control/store"
 	"shoal/internal/durable"
+	"shoal/internal/wait"
 	"shoal/node/agent"
 	"shoal/node/snapshots"
 	"shoal/node/standby"
+	"shoal/node/volume"
 )
 
 // pinsFile maps the IDs of a task's standby copies to a directory of the generation that the task reads.
 const pinsFile = "pins.json"
+
+// copiesRead is the file that a task creates after it has uploaded its standby copies.
+const copiesRead = "signals/copies-read"
 
 // Config configures Uploads.
 type Config struct {
@@ -47,6 +56,11 @@ type Config struct {
 	Standbys interface {
 		Open(id string) (*standby.Generation, error)
 		Reopen(id, dir string) (*standby.Generation, error)
+		Reports() []api.StandbyReport
+	}
+	// Volumes contains the live volumes.
+	Volumes interface {
+		OpenSource(name string) (volume.Source, error)
 	}
 	// State returns the current state of the cluster on a manager.
 	State func(context.Context) (*store.View, error)
@@ -57,6 +71,8 @@ type Config struct {
 // Uploads tracks the node's backup tasks. It is safe for concurrent use.
 type Uploads struct {
 	cfg Config
+	// started tells Run about a new task.
+	started chan struct{}
 
 	mu sync.Mutex
 	// pins is keyed by task and then by standby copy.
@@ -66,11 +82,14 @@ type Uploads struct {
 // New protects the generations that the tasks of an earlier run still read. It must be called before rounds start. It
 // stops a task whose generations are unknown or gone. The result is usable even if that fails.
 func New(ctx context.Context, cfg Config) (*Uploads, error) {
-	u := &Uploads{cfg: cfg, pins: map[string]map[string]*standby.Generation{}}
+	u := &Uploads{cfg: cfg, started: make(chan struct{}, 1), pins: map[string]map[string]*standby.Generation{}}
 	dirs, failed := filepath.Glob(u.dir("*"))
 	for _, dir := range dirs {
 		task, saved := filepath.Base(filepath.Dir(dir)), map[string]string{}
 		u.pins[task] = map[string]*standby.Generation{}
+		if u.hasReadCopies(task) {
+			continue
+		}
 		intact := durable.ReadJSON(filepath.Join(dir, pinsFile), &saved, func() error { return nil }) == nil
 		for id, volumeDir := range saved {
 			if g, err := cfg.Standbys.Reopen(id, volumeDir); err == nil {
@@ -100,22 +119,30 @@ func (u *Uploads) Mounts(ctx context.Context, t *api.Task, assigned agent.Assign
 	u.mu.Lock()
 	u.pins[t.ID] = map[string]*standby.Generation{}
 	u.mu.Unlock()
+	select {
+	case u.started <- struct{}{}:
+	default:
+	}
 	dir, saved := u.dir(t.ID), map[string]string{}
-	mounts := []mount.Mount{{Type: mount.TypeBind, Source: dir, Target: "/backup", ReadOnly: true}}
-	err = writeFiles(dir, files) // before the first pin, after which Abort may remove cluster-id
-	clear(files)
+	mounts := []mount.Mount{{Type: mount.TypeBind, Source: dir, Target: "/backup", ReadOnly: true},
+		{Type: mount.TypeBind, Source: dir + "/signals", Target: "/backup/signals"}}
+	// The files are written before the first pin, after which Abort may remove cluster-id.
+	err = errors.Join(writeFiles(dir, files), os.MkdirAll(dir+"/signals", 0o700))
+	delete(files, "cluster-id")
+	delete(files, "cluster")
 	for id, s := range assigned.VolumeStandbys {
 		if s.To != t.NodeID || s.Stopped != "" || s.Discard {
 			continue
 		}
 		g, incomplete := u.pin(t.ID, id)
 		if incomplete != nil {
-			files["incomplete"] += strings.Join(s.Volumes, "\n") + "\n"
+			addGap(files, "the first round is not complete", s.Volumes...)
 			continue
 		}
-		prefix, separator := "volumes/"+id+"/", ","+backup.VolumeTag
-		files[prefix+".time"] = g.Time.UTC().Format(time.DateTime + ".999999")
-		files[prefix+".tags"] = backup.NodeTag + s.From + separator + strings.Join(s.Volumes, separator)
+		if why := backup.Outdated(time.Now(), s, u.report(id)); why != "" {
+			addGap(files, why, s.Volumes...)
+		}
+		prefix := describe(files, id, g.Time, s.From, s.Volumes...)
 		for name, v := range g.Volumes {
 			target := prefix + name + "/_data" // restic dump omits the owner and mode of the directory that it is given
 			saved[id], err = v.Dir, errors.Join(err, os.MkdirAll(filepath.Join(dir, target), 0o700))
@@ -123,7 +150,106 @@ func (u *Uploads) Mounts(ctx context.Context, t *api.Task, assigned agent.Assign
 				mount.Mount{Type: mount.TypeBind, Source: v.Dir, Target: "/backup/" + target, ReadOnly: true})
 		}
 	}
+	for _, m := range u.liveMounts(t.NodeID, assigned, files) {
+		mounts = append(mounts, m)
+		err = errors.Join(err, os.MkdirAll(filepath.Join(dir, strings.TrimPrefix(m.Target, "/backup")), 0o700))
+	}
 	return mounts, errors.Join(err, writeFiles(dir, files), durable.WriteJSON(filepath.Join(dir, pinsFile), saved))
+}
+
+// describe adds the time and the tags of an upload to the files, and returns the upload's directory.
+func describe(files map[string]string, id string, at time.Time, nodeID string, volumes ...string) (prefix string) {
+	prefix, separator := "volumes/"+id+"/", ","+backup.VolumeTag
+	files[prefix+".time"] = at.UTC().Format(time.DateTime + ".999999")
+	files[prefix+".tags"] = backup.NodeTag + nodeID + separator + strings.Join(volumes, separator)
+	return prefix
+}
+
+func addGap(files map[string]string, why string, volumes ...string) {
+	files["incomplete"] += strings.Join(volumes, ", ") + " (" + why + ")\n"
+}
+
+func (u *Uploads) report(standbyID string) api.StandbyReport {
+	node := api.Node{ReportedState: api.ReportedState{Standbys: u.cfg.Standbys.Reports()}}
+	return node.StandbyReport(standbyID)
+}
+
+// liveMounts returns the mounts of the node's live volumes. Their type is volume, so that nothing removes them.
+func (u *Uploads) liveMounts(nodeID string, assigned agent.Assigned, files map[string]string) (mounts []mount.Mount) {
+	for _, b := range assigned.VolumeBindings {
+		if !b.Live || !b.Confirmed || b.Released {
+			continue
+		}
+		source, err := u.cfg.Volumes.OpenSource(b.Volume)
+		if isLeaving(assigned, nodeID, b.Volume) {
+			err = errors.New("it is being moved")
+		}
+		if err != nil {
+			addGap(files, err.Error(), b.Volume)
+			continue
+		}
+		// A volume that is created again gets other paths, so that its backups do not displace the earlier backups.
+		id := fmt.Sprintf("live-%s-%d", b.ID, source.CreatedAt.Unix())
+		prefix := describe(files, id, time.Now(), nodeID, b.Volume)
+		files[prefix+".tags"] += "," + backup.LiveTag
+		mounts = append(mounts, mount.Mount{Type: mount.TypeVolume, Source: b.Volume, ReadOnly: true,
+			Target: "/backup/" + prefix + b.Volume + "/_data", VolumeOptions: &mount.VolumeOptions{NoCopy: true}})
+	}
+	return mounts
+}
+
+func isLeaving(assigned agent.Assigned, nodeID, name string) bool {
+	for _, m := range assigned.VolumeMoves {
+		if m.Locks(nodeID, name) {
+			return true
+		}
+	}
+	return false
+}
+
+// Run keeps the tasks from delaying standby rounds and moves, until ctx ends. It polls only while a task exists.
+func (u *Uploads) Run(ctx context.Context, nodeID string, assigned func() agent.Assigned, log *slog.Logger) {
+	for wait.Sleep(ctx, time.Second) == nil {
+		u.mu.Lock()
+		tasks := slices.Collect(maps.Keys(u.pins))
+		u.mu.Unlock()
+		for _, task := range tasks {
+			if err := u.yield(ctx, task, nodeID, assigned()); err != nil {
+				log.Warn("failed to stop a backup that delays the move of a volume, retrying", "error", err)
+			}
+		}
+		if len(tasks) == 0 {
+			select {
+			case <-u.started:
+			case <-ctx.Done():
+			}
+		}
+	}
+}
+
+// yield releases the generations that a task has uploaded. It stops the task if a move waits for one of its live
+// volumes, because the volume's service is down until then.
+func (u *Uploads) yield(ctx context.Context, task, nodeID string, assigned agent.Assigned) error {
+	u.mu.Lock()
+	if u.hasReadCopies(task) {
+		for _, g := range u.pins[task] {
+			g.Close()
+		}
+		clear(u.pins[task])
+	}
+	u.mu.Unlock()
+	live, err := filepath.Glob(filepath.Join(u.dir(task), "volumes/live-*/*/_data"))
+	if slices.ContainsFunc(live, func(dir string) bool {
+		return isLeaving(assigned, nodeID, filepath.Base(filepath.Dir(dir)))
+	}) {
+		return u.stop(ctx, task)
+	}
+	return err
+}
+
+func (u *Uploads) hasReadCopies(task string) bool {
+	_, err := os.Lstat(filepath.Join(u.dir(task), copiesRead))
+	return err == nil
 }
 
 func (u *Uploads) pin(task, standbyID string) (*standby.Generation, error) {
@@ -157,16 +283,34 @@ func (u *Uploads) clusterFiles(ctx context.Context, t *api.Task, assigned agent.
 	if err != nil {
 		return nil, fmt.Errorf("read the cluster's state: %w", err)
 	}
-	job := v.Service(t.ServiceID)
-	managers := slices.DeleteFunc(v.Nodes(), func(n *api.Node) bool {
-		return n.Spec.Role != swarm.NodeRoleManager || job == nil || !orchestrate.Eligible(job, n)
-	})
-	if len(managers) > 0 && managers[0].ID == t.NodeID {
-		files["prune"] = ""
+	if job := v.Service(t.ServiceID); job != nil {
+		addMaintenance(files, v, job, t.NodeID)
 	}
 	content, err := snapshots.Encode(v)
+	if id := overview.BackupKey(&t.Spec); id != "" && err == nil {
+		key := store.Get[*api.Secret](v, id)
+		if key == nil {
+			return nil, errors.New("the key for the cluster's snapshot was removed: run `netctl backup schedule` again")
+		}
+		content, err = snapshots.EncryptOffsite(content, key.Spec.Data)
+	}
 	files["cluster"] = string(content)
 	return files, err
+}
+
+// addMaintenance lets the first manager maintain the repository, and answer for the data that no node uploads.
+func addMaintenance(files map[string]string, v *store.View, job *api.Service, nodeID string) {
+	nodes := slices.DeleteFunc(v.Nodes(), func(n *api.Node) bool { return !orchestrate.Eligible(job, n) })
+	first := slices.IndexFunc(nodes, func(n *api.Node) bool { return n.Spec.Role == swarm.NodeRoleManager })
+	if first < 0 || nodes[first].ID != nodeID {
+		return
+	}
+	for _, n := range nodes {
+		files["prune"] += n.ID + "\n"
+	}
+	for _, gap := range backup.Missing(v, job) {
+		files["incomplete"] += gap + "\n"
+	}
 }
 
 // Release implements agent.Backups.

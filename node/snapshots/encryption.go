@@ -48,11 +48,7 @@ func sealWith(content, key []byte) ([]byte, error) {
 		return nil, err
 	}
 	recipient.SetWorkFactor(workFactor)
-	sealed, err := age.EncryptReader(bytes.NewReader(content), recipient)
-	if err != nil {
-		return nil, err
-	}
-	return io.ReadAll(sealed)
+	return encrypt(content, recipient)
 }
 
 func unseal(r io.Reader, key []byte) (io.Reader, error) {

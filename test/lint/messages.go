@@ -14,7 +14,7 @@ var textMatchers = map[string]string{
 	"cmd/netctl/client/errors.go": "daemons of older releases, and Docker's fixed wording",
 
 	"cmd/netctl/compatrequests.go:Ping":         "Docker's client",
-	"cmd/netctl/restic/restic.go:Prepare":       "restic",
+	"cmd/netctl/restic/restic.go:create":        "restic",
 	"cmd/netctl/sshconfig/sshconfig.go":         "ssh",
 	"cmd/netctl/stack.go:Format":                "compose-go",
 	"cmd/netctl/stackfile/locate.go":            "compose-go, the YAML parser, and Docker's fixed wording",

@@ -24,7 +24,7 @@ var exemptions = []struct{ names, reason string }{
 	{"uninstall,node reboot", "it requires sshd and systemd, and test/integration/install tests it"},
 	{"context create,context export,context import,context rm,context show,context update,context use",
 		"it does not connect to the cluster"},
-	{"backup schedule,backup now,backup restore,backup resume,shoal.backup",
+	{"backup schedule,backup now,backup restore,backup resume,shoal.backup,shoal.backup.live,shoal.volume.exclude",
 		"it requires restic, and test/integration/backup tests it"},
 	{"adopt,migrate", "it requires dockerd"},
 	{"http revoke,http rotate-key", "it requires an ACME server, and control/certs tests it with crashes"},

@@ -6,6 +6,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/api/routes"
+	"shoal/control/backup"
 	"shoal/control/overview"
 	"shoal/node/diag"
 	"shoal/node/snapshots"
@@ -49,6 +50,7 @@ var (
 	UIShare       = Typed[api.SharedUI]{routes.UIShare}
 	UIUnshare     = Typed[struct{}]{routes.UIUnshare}
 	SnapshotList  = Typed[[]snapshots.Snapshot]{routes.SnapshotList}
+	BackupPlan    = Typed[backup.Plan]{routes.BackupPlan}
 	TunnelJoin    = Typed[struct{}]{routes.TunnelJoin}
 	NodeConnect   = Typed[api.Node]{routes.NodeConnect}
 	TunnelsRotate = Typed[struct{ Epoch uint64 }]{routes.TunnelsRotate}

@@ -1,46 +1,94 @@
 # Uploads what the node has mounted at /backup. The arguments are the options of restic forget.
+# netctl status explains the exit codes 20 (no access), 21 (old or missing data) and 22 (damaged repository).
 set -eua
 . /run/secrets/restic
 set +a
-trap 'rm -rf /root/.cache' EXIT
+trap 'rm -rf /root/.cache /tmp/pipe' EXIT
+mkfifo /tmp/pipe
+
+# attempt runs a command, and sets status. It ends the task when restic starts to retry a denied request.
+attempt() {
+	"$@" >/tmp/pipe 2>&1 &
+	: >/tmp/output
+	while IFS= read -r line || [ -n "$line" ]; do
+		printf '%s\n' "$line"
+		printf '%s\n' "$line" >>/tmp/output
+		case $line in *retrying*)
+			if printf '%s\n' "$line" | grep -Eqi "$DENIED"; then
+				kill -9 $! || :
+				exit 20
+			fi
+		esac
+	done </tmp/pipe
+	status=0
+	wait $! || status=$?
+}
+
+locked() { [ "$status" != 0 ] && [ "$status" != 3 ] && grep -q 'already locked' /tmp/output; }
 
 # run repeats a command while the repository is locked. restic unlock removes only the locks of dead processes.
 run() {
 	pause=0
-	while :; do
-		{ restic "$@" 2>&1 && echo 0 >/tmp/status || echo $? >/tmp/status; } | tee /tmp/output
-		status=$(cat /tmp/status)
-		[ "$status" != 0 ] && [ "$status" != 3 ] && grep -q 'already locked' /tmp/output || return "$status"
-		restic unlock
+	while attempt restic "$@" && locked; do
+		holder=$(sed -n 's/.*already locked.* by PID [0-9]* on \([^ ]*\) by .*/\1/p' /tmp/output)
+		if [ "$1" != backup ] && [ "$pause" -gt 0 ] && [ -s /backup/prune ] && ! grep -qxF "$holder" /backup/prune; then
+			echo "Postponed restic $1, because $holder has locked the repository and is not a running node."
+			return 0
+		fi
+		attempt restic unlock
 		sleep "$pause"
 		pause=$((pause < 30 ? pause + 1 : 30))
 	done
+	return "$status"
 }
+
+# This tests the access, and removes the locks that a power cut of this node has left. restic keeps a lock whose process
+# ID is one of its own thread IDs, which differ in the second call.
+for _ in 1 2; do
+	attempt timeout -s KILL 120 restic unlock
+	[ "$status" = 0 ] || exit 20
+done
 
 cluster=$(cat /backup/cluster-id)
 failed=0
 upload() {
-	run backup --host "$cluster" "$@" || failed=1
+	run backup --host "$cluster" "$@" && return
 	if [ "$status" = 3 ]; then # restic has saved a snapshot without the files that it could not read
-		run forget "$(sed -n 's/^snapshot \(.*\) saved$/\1/p' /tmp/output)"
+		case $PWD in */live-*) # the application may delete files during the upload
+			grep '^error' /tmp/output >/tmp/errors && ! grep -qv 'no such file or directory' /tmp/errors && return
+		esac
+		run forget "$(sed -n 's/^snapshot \(.*\) saved$/\1/p' /tmp/output)" || :
 	fi
+	failed=1
+}
+upload_volumes() {
+	[ -d "$1" ] || return 0
+	cd "$1"
+	upload --time "$(cat .time)" --tag "$(cat .tags)" -- *
 }
 
 cd /backup
-[ ! -e cluster ] || upload --tag cluster cluster
+if [ -e cluster ]; then
+	head -c 16 cluster | grep -q shoal-backup-key ||
+		echo "WARNING: every node can read the cluster's keys in this backup: upgrade the managers."
+	upload --tag cluster cluster
+fi
 for copy in /backup/volumes/*; do
-	[ -d "$copy" ] || continue
-	cd "$copy"
-	upload --time "$(cat .time)" --tag "$(cat .tags)" -- *
+	case $copy in */live-*) ;; *) upload_volumes "$copy" ;; esac
+done
+[ ! -d /backup/signals ] || : >/backup/signals/copies-read
+for live in /backup/volumes/live-*; do
+	upload_volumes "$live"
 done
 [ "$failed" = 0 ]
 
-# Each standby copy has its own paths, so a new volume never displaces the backups of an earlier volume.
-if [ -e /backup/prune ] && [ $# -gt 0 ]; then
-	run forget --quiet --host "$cluster" --group-by paths --prune "$@"
+if [ -e /backup/prune ]; then
+	run check --quiet --with-cache || exit 22
+	# Each standby copy has its own paths, so a new volume never displaces the backups of an earlier volume.
+	[ $# = 0 ] || run forget --quiet --host "$cluster" --group-by paths --prune "$@" || exit 1
 fi
 if [ -e /backup/incomplete ]; then
-	echo "These volumes were not uploaded, because their first standby copy is not complete:"
+	echo "The backup lacks the current data of these volumes:"
 	cat /backup/incomplete
-	exit 1
+	exit 21
 fi

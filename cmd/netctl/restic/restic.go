@@ -4,12 +4,15 @@ package restic
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -17,21 +20,61 @@ import (
 	"shoal/control/backup"
 )
 
+// denied matches restic's message about a request that no retry can fix. restic retries it for up to 15 minutes. The
+// job passes the expression to grep -Ei.
+const denied = `retrying after.*(access denied|access key|signature|forbidden|unauthorized|bucket does not exist)`
+
+var deniedPattern = regexp.MustCompile("(?i)" + denied)
+
+// probeTimeout limits a command that transfers almost nothing.
+const probeTimeout = 2 * time.Minute
+
+// maxMessages is the number of bytes at the end of restic's messages that an error quotes.
+const maxMessages = 2048
+
+// messages keeps the end of restic's standard error, and calls stop when a request was denied.
+type messages struct {
+	text []byte
+	stop context.CancelCauseFunc
+}
+
+// Write implements io.Writer.
+func (m *messages) Write(p []byte) (int, error) {
+	m.text = append(m.text, p...)
+	if deniedPattern.Match(m.text) {
+		m.stop(errors.New("the repository has rejected the request, so check its location and credentials"))
+	}
+	m.text = m.text[max(len(m.text)-maxMessages, 0):]
+	return len(p), nil
+}
+
 func run(ctx context.Context, stdout io.Writer, args ...string) error {
-	var stderr strings.Builder
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	stderr := &messages{stop: stop}
 	cmd := exec.CommandContext(ctx, "restic", append([]string{"--quiet"}, args...)...)
-	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = stdout, &stderr, time.Minute
+	cmd.Env = append(os.Environ(), "RESTIC_HOST=") // it would hide the cluster's backups
+	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = stdout, stderr, time.Minute
 	switch err := cmd.Run(); {
 	case errors.Is(err, exec.ErrNotFound):
 		return errors.New("restic is not installed on this computer: install version 0.14 or later")
 	case err != nil:
-		return fmt.Errorf("restic %s: %w: %s", args[0], err, strings.TrimSpace(stderr.String()))
+		return fmt.Errorf("restic %s: %w: %s", args[0], cmp.Or(context.Cause(ctx), err), bytes.TrimSpace(stderr.text))
 	}
 	return nil
 }
 
+func probe(ctx context.Context, args ...string) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, probeTimeout, errors.New("the repository does not respond"))
+	defer cancel()
+	return run(ctx, io.Discard, args...)
+}
+
 // List returns the repository's snapshots, newest first. It ignores locks, which a lost server may have left.
 func List(ctx context.Context) (uploads []backup.Upload, _ error) {
+	if err := probe(ctx, "cat", "config", "--no-lock"); err != nil {
+		return nil, err
+	}
 	var out bytes.Buffer
 	if err := run(ctx, &out, "snapshots", "--no-lock", "--json"); err != nil {
 		return nil, err
@@ -43,10 +86,10 @@ func List(ctx context.Context) (uploads []backup.Upload, _ error) {
 	return uploads, nil
 }
 
-// Prepare creates the repository if necessary. The job never does, because concurrent attempts damage a repository.
-func Prepare(ctx context.Context, clusterID string) error {
+// create creates the repository if necessary. The job never does, because concurrent attempts damage a repository.
+func create(ctx context.Context, clusterID string) error {
 	// restic init refuses an existing repository. Listing a missing bucket first would be retried for many minutes.
-	if err := run(ctx, io.Discard, "init"); err == nil || !strings.Contains(err.Error(), "already") {
+	if err := probe(ctx, "init"); err == nil || !strings.Contains(err.Error(), "already") {
 		return err
 	}
 	uploads, err := List(ctx)

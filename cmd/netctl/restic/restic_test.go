@@ -3,13 +3,18 @@
 package restic
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"io"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"shoal/test/framework/need"
 )
@@ -52,7 +57,7 @@ snapshots) echo '[{"id":"old","time":"2027-01-01T00:00:00Z","hostname":"a","tags
 	{"id":"volume","time":"2027-01-03T00:00:00Z","hostname":"a","tags":["volume=cluster"]}]' ;;
 dump) printf $4 ;;
 esac`)
-	if own, other := Prepare(t.Context(), "a"), Prepare(t.Context(), "b"); own != nil || other == nil {
+	if own, other := create(t.Context(), "a"), create(t.Context(), "b"); own != nil || other == nil {
 		t.Errorf("its own cluster: %v, another cluster: %v", own, other)
 	}
 	r, _, err := ClusterSnapshot(t.Context())
@@ -64,29 +69,88 @@ esac`)
 	}
 }
 
+// runScript runs the job's script with dir in place of the container's directories, and returns its exit code.
+func runScript(t *testing.T, dir string, shell ...string) (int, string) {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	local := strings.NewReplacer(variablesPath, dir+"/secret", "/backup", dir, "/tmp", dir, "/root", dir)
+	cmd := exec.CommandContext(ctx, shell[0], append(shell[1:], "-c", local.Replace(script), "job", "--keep-last=1")...)
+	cmd.Env, cmd.WaitDelay = append(os.Environ(), "DENIED="+denied), time.Second
+	out, err := cmd.CombinedOutput()
+	return cmd.ProcessState.ExitCode(), fmt.Sprintf("%v\n%s", err, out)
+}
+
 func TestScript(t *testing.T) {
-	const prune = "forget --quiet,"
+	const (
+		uploads = "unlock unlock backup backup signaled backup "
+		all     = uploads + "check forget "
+		locked  = "echo repository is already locked by PID 7 on %s by root; exit 1"
+		partial = "echo error: lstat f: %s; echo snapshot 12ab saved; exit 3"
+	)
+	// The fake restic behaves differently in the call with the number at.
+	cases := []struct {
+		at             int
+		behavior, want string
+		exit           int
+	}{
+		{0, "exit 0", all, 0},
+		{1, "exit 1", "unlock ", 20},
+		{3, "exit 1", uploads, 1},
+		{3, "echo Save returned error, retrying after 1s: Access Denied.; exec sleep 600", "unlock unlock backup ", 20},
+		{3, "echo Save returned error, retrying after 1s: timeout", all, 0},
+		{3, fmt.Sprintf(locked, "lost"), "unlock unlock backup unlock backup backup signaled backup check forget ", 0},
+		{4, fmt.Sprintf(partial, "no such file or directory"), "unlock unlock backup backup forget signaled backup ", 1},
+		{5, fmt.Sprintf(partial, "no such file or directory"), all, 0},
+		{5, fmt.Sprintf(partial, "input/output error"), uploads + "forget ", 1},
+		{6, "exit 1", uploads + "check ", 22},
+		{6, fmt.Sprintf(locked, "node"), uploads + "check unlock check forget ", 0},
+		{6, "echo 99 >$DIR/stale; " + fmt.Sprintf(locked, "lost"), uploads + "check unlock check forget unlock forget ", 0},
+		{7, "echo db >$DIR/incomplete", all, 21},
+	}
 	for _, shell := range [][]string{{"dash"}, {"busybox", "sh"}} {
 		_, err := exec.LookPath(shell[0])
 		need.Feature(t, shell[0], err)
-		for firstCall, want := range map[string]string{
-			"exit 0":                           "backup --host,backup --host," + prune,
-			"echo already locked >&2; exit 1":  "backup --host,unlock ,backup --host,backup --host," + prune,
-			"echo snapshot 12ab saved; exit 3": "backup --host,forget 12ab,backup --host,",
-			"exit 1":                           "backup --host,backup --host,",
-		} {
-			dir := fakeRestic(t, `printf '%s %s,' "$1" "$2" >>$DIR/calls; mkdir $DIR/once || exit 0; `+firstCall)
-			for _, name := range strings.Fields("secret cluster-id cluster prune volumes/a/.time volumes/a/.tags") {
+		for _, c := range cases {
+			dir := fakeRestic(t, fmt.Sprintf(`rm $DIR/signals/copies-read && printf 'signaled ' >>$DIR/calls
+				printf '%%s ' $1 >>$DIR/calls; echo >>$DIR/count
+				if [ -e $DIR/stale ] && [ $1 != unlock ]; then %s; fi
+				[ $(wc -l <$DIR/count) = %d ] || exit 0; %s`, fmt.Sprintf(locked, "lost"), c.at, c.behavior))
+			for name := range strings.FieldsSeq(`secret cluster-id cluster signals/none volumes/z/.time volumes/z/.tags
+				volumes/live-a/.time volumes/live-a/.tags`) {
 				write(t, dir+"/"+name, "")
 			}
-			local := strings.NewReplacer("/run/secrets/restic", dir+"/secret",
-				"/backup", dir, "/tmp", dir, "/root", dir)
-			args := append(shell[1:], "-c", local.Replace(script), JobName, "--keep-last=1")
-			out, failure := exec.Command(shell[0], args...).CombinedOutput()
-			calls, err := os.ReadFile(dir + "/calls")
-			if err != nil || string(calls) != want || (failure == nil) != strings.HasSuffix(want, prune) {
-				t.Errorf("%s, %q: called %q, want %q: %v, %v\n%s", shell, firstCall, calls, want, failure, err, out)
+			write(t, dir+"/prune", "node\n")
+			exit, out := runScript(t, dir, shell...)
+			if calls, err := os.ReadFile(dir + "/calls"); err != nil || string(calls) != c.want || exit != c.exit {
+				t.Errorf("%s, %+v: called %q: %v, %s", shell, c, calls, err, out)
 			}
 		}
+	}
+}
+
+func TestRevokedKeyFailsWithItsReason(t *testing.T) {
+	_, err := exec.LookPath("restic")
+	need.Feature(t, "restic", err)
+	const reason = "The access key ID you provided does not exist in our records."
+	s3 := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, "<Error><Code>InvalidAccessKeyId</Code><Message>"+reason+"</Message></Error>", http.StatusForbidden)
+	}))
+	defer s3.Close()
+	dir := t.TempDir()
+	clearEnvironment(t, "s3:"+s3.URL+"/bucket")
+	t.Setenv("AWS_ACCESS_KEY_ID", "revoked")
+	t.Setenv("AWS_SECRET_ACCESS_KEY", "secret")
+	t.Setenv("RESTIC_CACHE_DIR", dir)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	_, listed := List(ctx)
+	for _, err := range []error{listed, create(ctx, "cluster")} {
+		if ctx.Err() != nil || !strings.Contains(fmt.Sprint(err), reason) {
+			t.Errorf("got %v", err)
+		}
+	}
+	write(t, dir+"/secret", "")
+	if exit, out := runScript(t, dir, "sh"); exit != 20 || !strings.Contains(out, reason) {
+		t.Errorf("the job: %s", out)
 	}
 }

@@ -90,8 +90,12 @@ var (
 	BackupIncomplete = define("backup-incomplete", KindVolume, Error, "The off-site backup misses current data",
 		"Make the nodes available, and check netctl volume ls --all-nodes.", "To back up now, run "+forceUpdate)
 	BackupOmits = define("backup-omits", KindVolume, Notice, "Some data is not part of the off-site backup",
-		"Only volumes with a standby copy are uploaded. Set the service label shoal.volume.standby to an interval, or "+
-			"to off if the service needs no backup. Move the data of bind mounts into volumes.")
+		"Only bound local volumes are uploaded. Set the service label shoal.volume.standby to an interval, or list "+
+			"the mount target in shoal.backup.live. If a mount needs no backup, list it in shoal.volume.exclude.")
+	BackupSharesPassword = define("backup-shares-password", KindVolume, Notice,
+		"Every node can read the cluster's keys in the off-site backup",
+		"An earlier release has given your restic password to all nodes. Run netctl backup schedule again with all "+
+			"options. To protect the earlier backups too, use a new repository and a new password.")
 )
 
 // Conditions that nodes report.
@@ -314,8 +318,8 @@ var (
 			"shoal.volume.standby to an interval. To accept the risk, use the value off.")
 	VolumeNotCopyable = define("volume-not-copyable", KindVolume, Notice,
 		"{service} has data on {node} that Shoal cannot copy",
-		"Use a plain named volume, or back up the data with another tool. The service label "+
-			"shoal.volume.standby=off ends this notice and all standby copies of the service.")
+		"Use a plain named volume, or back up the data with another tool. To end this notice, list the mount target "+
+			"in the service label shoal.volume.exclude.")
 	StandbyPending = define("standby-pending", KindVolume, Notice,
 		"The first standby copy of {volume} is not complete yet", "")
 	StandbyLocal = define("standby-local", KindVolume, Notice, "Volume {volume} is copied only to its own node",
@@ -336,7 +340,8 @@ var (
 			"or use the database's own replication.")
 	StandbySpace = define("standby-no-space", KindVolume, Error,
 		"Node {target} lacks the disk space for the standby copy of {volume}",
-		"Free disk space on that node, and run netctl volume sync {copy}.")
+		"Free disk space on that node, and run netctl volume sync {copy}. To copy the other volumes without a large "+
+			"one, list its mount target in the service label shoal.backup.live or shoal.volume.exclude.")
 	StandbyReplaced = define("standby-source-replaced", KindVolume, Error,
 		"Volume {volume} was emptied or replaced, and a standby copy keeps its earlier data",
 		"To return to the earlier data, run netctl volume failover {copy}. To delete it, run netctl volume rm "+

@@ -167,6 +167,7 @@ var (
 	SnapshotList    = declare("GET /shoal/snapshots", Write, Closed)
 	SnapshotSave    = declare("GET /shoal/snapshot", Write, Closed, ClusterState)
 	SnapshotRestore = declare("POST /shoal/snapshot", Write, Closed, ClusterState)
+	BackupPlan      = declare("POST /shoal/backups/plan", Write, Closed, ClusterState) // it changes nothing
 	SnapshotCheck   = declare("POST /shoal/snapshot/check", Write, Closed, ClusterState)
 	TunnelJoin      = declare("POST /shoal/swarm/join-tunnel", Write, Closed)
 	NodeConnect     = declare("POST /shoal/nodes/connect", Write, Closed, ClusterState)

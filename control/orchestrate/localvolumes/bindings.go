@@ -58,7 +58,7 @@ func activate(v View, volume string, n *api.Node, claims ...api.VolumeClaim) api
 	next, write := api.NewVolumeBinding(volume, n), api.Create
 	if b := bindingOn(v, volume, n.ID); b != nil {
 		next.Meta, next.Claims, write = b.Meta, slices.Clone(b.Claims), api.Update
-		next.Removed = b.Removed
+		next.Removed, next.Live = b.Removed, b.Live
 		next.Confirmed = next.Confirmed || b.Confirmed && !b.Released
 	}
 	for _, c := range claims {
@@ -210,7 +210,8 @@ func isMoving(v View, volume string) bool {
 // maxClaims is the number of claims above which a binding forgets the claims of removed services.
 const maxClaims = 1000
 
-// PlanBinding confirms a binding when its node reports the volume, and deletes a binding that protects no data.
+// PlanBinding confirms a binding when its node reports the volume, and deletes a binding that protects no data. It also
+// records whether the backup job uploads the volume live.
 func PlanBinding(v View, b *api.VolumeBinding) (p orchestrate.Plan) {
 	n := v.Node(b.NodeID)
 	removed := func(c api.VolumeClaim) bool { return v.ServiceByName(c.Service) == nil }
@@ -225,6 +226,7 @@ func PlanBinding(v View, b *api.VolumeBinding) (p orchestrate.Plan) {
 		len(unboundInUse(v, b.Volume)) > 0
 	// A service that does not stay has returned to a released copy, which therefore contains its current data.
 	revived := b.Released && !moving && !orchestrate.Down(n) && usedWithoutBinding(v, b.Volume, b.NodeID)
+	live := ExcludedBy(v, b) == labels.BackupLive // the label requires the version that stores the field
 	switch {
 	case overtaken, revived, n == nil && b.Released, n.HasSharedVolume(b.Volume),
 		n.LacksLocalVolume(b.Volume) && !needed && !moving && len(tasksUsing(v, b.Volume, b.NodeID)) == 0:
@@ -232,6 +234,10 @@ func PlanBinding(v View, b *api.VolumeBinding) (p orchestrate.Plan) {
 	case !b.Confirmed && n.HasLocalVolume(b.Volume):
 		next := *b
 		next.Confirmed = true
+		p.Add(api.Update(&next))
+	case b.Live != live:
+		next := *b
+		next.Live = live
 		p.Add(api.Update(&next))
 	case len(b.Claims) > maxClaims && slices.ContainsFunc(b.Claims, removed):
 		p.Add(withoutClaims(b, removed))

@@ -168,8 +168,12 @@ func FailoverWarning(v View, sched Scheduler, m *api.VolumeMove) string {
 	for _, u := range users {
 		for _, volume := range u.volumes {
 			if !slices.Contains(m.Volumes, volume) && isClaimed(v, volume, m.From) {
+				advice := replace(v, volume, m.From)
+				if from := v.Node(m.From); !orchestrate.Down(from) && from.HasLocalVolume(volume) {
+					advice = moveAdvice(v, volume, m.From, hostname(v, volume, m.To))
+				}
 				return fmt.Sprintf("service %s also uses %s, which is not part of the standby copy: %s",
-					u.service.Spec.Name, noun(volume), replace(v, volume, m.From))
+					u.service.Spec.Name, noun(volume), advice)
 			}
 		}
 	}

@@ -99,6 +99,13 @@ func avoidReleased(v View, at *scheduler.Location, volume string) {
 }
 
 func separated(v View, volume, nodeID, other, otherNodeID string) string {
+	// A lost volume cannot be moved. A failover leaves an excluded volume on the lost node.
+	if orchestrate.Down(v.Node(nodeID)) {
+		return unavailable(v, volume, nodeID)
+	}
+	if orchestrate.Down(v.Node(otherNodeID)) {
+		return unavailable(v, other, otherNodeID)
+	}
 	if api.IsHostPath(other) { // a volume is easier to move
 		volume, nodeID, other, otherNodeID = other, otherNodeID, volume, nodeID
 	}
@@ -163,6 +170,9 @@ func unavailable(v View, volume, nodeID string) string {
 		return fmt.Sprintf("%s is on node %s, whose address responds, so its tasks may still be running: "+
 			"bring that node back into the swarm, or run `netctl node rm --force %[2]s` if the machine was replaced",
 			what, host)
+	case n.MayRunTasks() && b != nil && ExcludedBy(v, b) != "":
+		return fmt.Sprintf("%s is excluded from standby copies, and its node %s is down: bring it back into the "+
+			"swarm, or %s", what, host, replace(v, volume, nodeID))
 	case n.MayRunTasks() && failoverAdvice(v, volume, nodeID) != "":
 		return fmt.Sprintf("%s is on node %s, which is down, but may still be running its tasks: bring it back into "+
 			"the swarm, or %s", what, host, failoverAdvice(v, volume, nodeID))
@@ -200,6 +210,9 @@ func replace(v View, volume, nodeID string) string {
 	if others := unboundCopies(v, volume); len(others) > 0 && !slices.Contains(others, nodeID) {
 		return fmt.Sprintf("use the copy on %s with `netctl volume move --no-copy %s %[1]s`, or %[3]s",
 			Ref(v, volume, others[0]), args, cmp.Or(failover, release))
+	}
+	if b := bindingOn(v, volume, nodeID); b != nil && b.Live {
+		return fmt.Sprintf("restore its backup with `netctl backup restore %s`, or %s", volume, release)
 	}
 	return cmp.Or(failover, fmt.Sprintf("restore a backup with `netctl volume import %s NODE`, or %s", volume, release))
 }

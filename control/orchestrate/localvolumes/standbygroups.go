@@ -118,6 +118,9 @@ func standbyGroups(v View, n *api.Node, jobs map[string][]*api.Service) (groups 
 		for _, volume := range g.volumes {
 			seen[volume] = true
 		}
+		if g.volumes, g.users = withoutExcluded(v, n.ID, g.volumes, g.users); len(g.volumes) == 0 {
+			continue
+		}
 		for _, u := range g.users {
 			g.services = append(g.services, u.service)
 		}

@@ -101,14 +101,18 @@ func TestRestoreAfterTheLossOfAllServers(t *testing.T) {
 	create := func(options string) {
 		o.run(h[0], "netctl service create -d -l shoal.volume=stay "+options+" "+image+" sh -c 'sleep 1d'", "")
 	}
-	create("--name db -l shoal.volume.standby=1h --mount src=rows,dst=/rows --mount src=log,dst=/log")
+	create("--name db -l shoal.volume.standby=1h --mount src=rows,dst=/rows --mount src=log,dst=/log " +
+		"-l shoal.backup.live=/media --mount src=media,dst=/media")
 	create("--name ring -l shoal.volume.standby=1h --replicas 2 --replicas-max-per-node 1 --mount src=part,dst=/part")
 	create("--name cache --mount src=uncopied,dst=/data")
 	o.await(h[0], `netctl exec db.1 sh -c 'echo row >/rows/f; echo entry >/log/f; chmod 710 /rows; chown 7:8 /rows'
+		netctl exec db.1 sh -c 'echo photo >/media/f'
 		for i in 1 2; do netctl exec ring.$i sh -c "echo part$i >/part/f"; done`, "")
 	o.await(h[0], "netctl volume sync rows; netctl volume sync --from h1 part; netctl volume sync --from h2 part", "")
 	o.run(h[0], "for h in h1 h2; do netctl volume export --standby --from $h part 2>/dev/null | tar -xO; done | sort",
 		"^part1\npart2\n$")
+	o.run(h[0], "! netctl volume sync media", "no standby copy")
+	o.run(h[0], "! netctl service update -d --label-add shoal.volume.exclude=/typo db", "not the target of a mount")
 	o.run(h[0], "! netctl backup now", "not set up")
 	o.run(h[0], "netctl exec db.1 sh -c 'echo first >/rows/late'", "")
 	o.run(h[0], "netctl backup schedule --cron @yearly --image "+image+" || netctl service logs shoal-backup",
@@ -116,22 +120,24 @@ func TestRestoreAfterTheLossOfAllServers(t *testing.T) {
 	const late = "restic -q dump --tag volume=rows latest /rows/_data/late"
 	o.run(h[0], late, "^first\n$")
 	o.run(h[0], "netctl exec db.1 sh -c 'echo second >/rows/late'; netctl backup now; "+late, "\nsecond\n$")
+	o.run(h[0], "restic -q dump --tag volume=media,live latest /media/_data/f; restic -q key list",
+		"(?s)^photo\n.* shoal-backup ")
 	o.run(h[0], "! (netctl service inspect shoal-backup; netctl service logs shoal-backup) 2>&1 | grep -F '$ecret'", "")
 
 	o.must(l.PowerCut(t.Context(), h[0]), l.PowerCut(t.Context(), h[1]))
-	o.run(h[2], "restic -q dump --tag cluster latest /cluster >cluster; ls repository/snapshots >before; "+
-		"netctl snapshot restore cluster --advertise-addr "+h[2].Address.String(), "")
+	o.run(h[2], "restic -q dump --tag cluster latest /cluster >cluster; ! RESTIC_PASSWORD= netctl snapshot restore cluster",
+		"encrypted with the password")
+	o.run(h[2], "ls repository/snapshots >before; netctl snapshot restore cluster --advertise-addr "+h[2].Address.String(), "")
 	o.run(h[2], "! netctl backup now", "backups are paused")
 	o.run(h[2], "! netctl backup resume", "not restored yet")
-	o.run(h[2], "! netctl backup restore", "(?s)Restored volumes: 3.*provides the image \\S+ of service db.*"+
+	o.run(h[2], "! netctl backup restore", "(?s)uploaded live.*Restored volumes: 4.*provides the image \\S+ of service db.*"+
 		"part of node h. was not restored.*add a node.*uncopied of node h. was not restored: it has no backup")
 	o.run(h[2], "netctl load -i image.tar; netctl volume release uncopied", "")
 	join(h[2], h[3])
 	o.await(h[2], "netctl node ls", "h4 +Ready")
 	o.run(h[2], "netctl backup restore", "restoring part on h4.*\nRestored volumes: 1")
-	o.await(h[2], `netctl exec db.1 sh -c 'cat /rows/f /log/f; stat -c "%a %u:%g" /rows'
-		for i in 1 2; do netctl exec ring.$i sh -c 'cat /part/f'; done`, "^row\nentry\n710 7:8\npart1\npart2\n$")
+	o.await(h[2], `netctl exec db.1 sh -c 'cat /rows/f /log/f /media/f; stat -c "%a %u:%g" /rows'
+		for i in 1 2; do netctl exec ring.$i sh -c 'cat /part/f'; done`, "^row\nentry\nphoto\n710 7:8\npart1\npart2\n$")
 	o.run(h[2], "ls repository/snapshots | cmp - before; ! netctl status", "backups are paused")
 	o.run(h[2], "netctl backup resume || netctl service logs shoal-backup", "is uploaded")
-	o.run(h[2], "netctl exec db.1 sh -c 'rm /log/f'; ! netctl backup now", "without the latest writes.*log was emptied")
 }

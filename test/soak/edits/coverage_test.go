@@ -11,7 +11,8 @@ import (
 // exemptions has the reason for each writing route without a step. The patterns contain no wildcard, so that a new
 // route needs a decision. They omit the method, the prefix /shoal and the path's variables.
 var exemptions = []struct{ pattern, reason string }{
-	{`auth|(snapshot|services|stacks|paths)/check|containers/(wait|resize|forward)|exec/resize`, "it stores nothing"},
+	{`auth|(snapshot|services|stacks|paths)/check|containers/(wait|resize|forward)|exec/resize|backups/plan`,
+		"it stores nothing"},
 	{`volumes(/release|/standbys)?`, "the user names the volume or the copy to give up"},
 	{`volumes/(create|import|import/stripped)|images/replicate`, "it only adds a volume or a copy"},
 	{`volumes/moves|snapshot`, "the soak test interrupts moves and restores snapshots while a database is written"},
