@@ -221,7 +221,7 @@ const (
 )
 
 // clone starts an image of a host beside the host. A manager's image lacks the last deployment, and the real manager's
-// daemon restarts, so that the workers look for a manager.
+// daemon stops before or after the clone starts, so that the workers look for a manager.
 func (d *diskRun) clone(ctx context.Context, host int, delay time.Duration) (err error) {
 	if d.task == nil {
 		return nil
@@ -239,11 +239,18 @@ func (d *diskRun) clone(ctx context.Context, host int, delay time.Duration) (err
 	if err != nil {
 		return err
 	}
+	stopManager := func() error { return d.Machines.StopDaemon(ctx, 0) }
+	if host == 0 && d.random.IntN(2) == 0 {
+		d.logf("  the manager's daemon stops first")
+		if err := d.Machines.StopDaemon(ctx, 0); err != nil {
+			return err
+		}
+		stopManager = func() error { return nil }
+	}
 	d.search.count("clones")
 	err = d.Machines.WithClone(ctx, host, pick(d.random, d.images[host]...).file, func(clone lab.Host) error {
 		if host == 0 {
-			err := errors.Join(d.Machines.StopDaemon(ctx, 0), during(ctx, clone, unchanged), d.Start(ctx, 0))
-			if err != nil {
+			if err := errors.Join(stopManager(), during(ctx, clone, unchanged), d.Start(ctx, 0)); err != nil {
 				return err
 			}
 		}
