@@ -33,7 +33,7 @@ func TestDisksKeepTheNewestData(t *testing.T) {
 	for i := range uint64(*diskCount) {
 		sequences = append(sequences, edits.GenerateDisks(first<<32+i))
 	}
-	search := edits.Search{Clusters: cap(subnets), Stacks: 1,
+	search := edits.Search{Clusters: cap(subnets) / 2, Stacks: 1,
 		WithCluster: func(use func(*edits.Cluster) error) error { return withEditsCluster(t, dir, true, use) }}
 	search.Run(t, func() (batch [][]soak.Step) {
 		if len(sequences) > 0 {

@@ -124,7 +124,9 @@ func (d *diskRun) findTask(ctx context.Context) error {
 		for _, summary := range list {
 			var c container.InspectResponse
 			err := d.Hosts[host].Call(ctx, http.MethodGet, routes.ContainerInspect.Path(summary.ID), nil, &c)
-			if err != nil {
+			if lab.Status(err) == http.StatusNotFound {
+				continue
+			} else if err != nil {
 				return err
 			}
 			if found != nil {

@@ -345,20 +345,24 @@ func (d *diskRun) fillDisk(ctx context.Context) error {
 	if err := os.MkdirAll(d.neighbor(host), 0o755); err != nil {
 		return err
 	}
-	return await(ctx, func() error {
-		for ; missing > 0; missing -= fileSize {
-			err := error(syscall.ENOSPC)
-			if _, free := diskSpace(d.Hosts[host].State); isRoot || free >= fileSize {
-				err = d.writeFile(d.neighbor(host))
-			}
-			if errors.Is(err, syscall.ENOSPC) {
-				return d.judgeFullDisk(ctx, host)
-			} else if err != nil {
-				return err
+	write := func() error {
+		err := error(syscall.ENOSPC)
+		if _, free := diskSpace(d.Hosts[host].State); isRoot || free >= fileSize {
+			err = d.writeFile(d.neighbor(host))
+		}
+		if errors.Is(err, syscall.ENOSPC) {
+			if err = d.judgeFullDisk(ctx, host); err == nil {
+				missing = 0
 			}
 		}
-		return nil
-	})
+		return err
+	}
+	for ; missing > 0; missing -= fileSize {
+		if err := await(ctx, write); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (d *diskRun) freeDisks(context.Context) error {
