@@ -45,8 +45,8 @@ If all managers are lost, run "netctl install --restore restic:" first.`,
 			if err != nil {
 				return err
 			}
-			uploads = slices.DeleteFunc(uploads, func(u backup.Upload) bool { return before != "" && u.Time.After(limit) })
-			return restoreVolumes(cmd.Context(), docker, newestUploads(uploads), volumes)
+			tooNew := func(u backup.Upload) bool { return before != "" && u.Time.After(limit) }
+			return restoreVolumes(cmd.Context(), docker, newestUploads(slices.DeleteFunc(uploads, tooNew)), volumes)
 		},
 	}
 	cmd.Flags().StringVar(&before, "before", "", "Ignore the backups after this time (RFC 3339)")

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -51,6 +52,20 @@ func TestRestoreTarget(t *testing.T) {
 		n, rejection, err := RestoreTarget(state(t, objects...).View(), rows, Upload{})
 		if err != nil || n.ID != c.want || (rejection != "") != c.rejected {
 			t.Errorf("%s: got %+v, %q, %v", name, n, rejection, err)
+		}
+	}
+}
+
+func TestMissingNamesTheDataOfUnavailableNodes(t *testing.T) {
+	for status, want := range map[swarm.NodeState]string{swarm.NodeStateReady: "", swarm.NodeStateDown: "media ("} {
+		job, media := service("job", "", "restic"), boundTo("worker", "media", 1)
+		job.Spec.Mode, media.Live = swarm.ServiceMode{GlobalJob: &swarm.GlobalJob{}}, true
+		manager, worker := node("manager", swarm.NodeRoleManager, 1), node("worker", swarm.NodeRoleWorker, 2)
+		manager.Spec.Availability, worker.Spec.Availability = swarm.NodeAvailabilityActive, swarm.NodeAvailabilityActive
+		manager.Status.State, worker.Status.State = swarm.NodeStateReady, status
+		v := state(t, cluster(), service("db", "", "image"), media, manager, worker).View()
+		if got := strings.Join(Missing(v, job), ""); !strings.HasPrefix(got, want) || want == "" && got != "" {
+			t.Errorf("with a worker that is %s: got %q, want %q", status, got, want)
 		}
 	}
 }

@@ -30,7 +30,8 @@ func TestExcludedVolumeLeavesTheCopyAndSurvivesAFailover(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := localvolumes.FailoverWarning(m.view(), scheduler.Load(m.view()), move); !strings.Contains(got, advice) {
+		got := localvolumes.FailoverWarning(m.view(), scheduler.Load(m.view()), move)
+		if !strings.Contains(got, advice) {
 			t.Errorf("%s: the failover warns %q, want %q", label, got, advice)
 		}
 		m.must(m.failoverOps(""))

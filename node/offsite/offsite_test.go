@@ -115,7 +115,8 @@ func TestTaskKeepsItsGenerationUntilAFailover(t *testing.T) {
 	if err != nil || len(mounts) != 3 || mounts[2].Source != "/current" || !mounts[2].ReadOnly {
 		t.Fatalf("got the mounts %+v: %v", mounts, err)
 	}
-	if got, err := os.ReadFile(mounts[0].Source + "/incomplete"); err != nil || !strings.HasPrefix(string(got), "late (") {
+	got, err := os.ReadFile(mounts[0].Source + "/incomplete")
+	if err != nil || !strings.HasPrefix(string(got), "late (") {
 		t.Errorf("incomplete volumes: %q, %v", got, err)
 	}
 	u := restart()

@@ -99,12 +99,14 @@ func TestScript(t *testing.T) {
 		{3, "echo Save returned error, retrying after 1s: Access Denied.; exec sleep 600", "unlock unlock backup ", 20},
 		{3, "echo Save returned error, retrying after 1s: timeout", all, 0},
 		{3, fmt.Sprintf(locked, "lost"), "unlock unlock backup unlock backup backup signaled backup check forget ", 0},
-		{4, fmt.Sprintf(partial, "no such file or directory"), "unlock unlock backup backup forget signaled backup ", 1},
+		{4, fmt.Sprintf(partial, "no such file or directory"),
+			"unlock unlock backup backup forget signaled backup ", 1},
 		{5, fmt.Sprintf(partial, "no such file or directory"), all, 0},
 		{5, fmt.Sprintf(partial, "input/output error"), uploads + "forget ", 1},
 		{6, "exit 1", uploads + "check ", 22},
 		{6, fmt.Sprintf(locked, "node"), uploads + "check unlock check forget ", 0},
-		{6, "echo 99 >$DIR/stale; " + fmt.Sprintf(locked, "lost"), uploads + "check unlock check forget unlock forget ", 0},
+		{6, ": >$DIR/stale; " + fmt.Sprintf(locked, "lost"),
+			uploads + "check unlock check forget unlock forget ", 0},
 		{7, "echo db >$DIR/incomplete", all, 21},
 	}
 	for _, shell := range [][]string{{"dash"}, {"busybox", "sh"}} {
@@ -133,7 +135,8 @@ func TestRevokedKeyFailsWithItsReason(t *testing.T) {
 	need.Feature(t, "restic", err)
 	const reason = "The access key ID you provided does not exist in our records."
 	s3 := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		http.Error(w, "<Error><Code>InvalidAccessKeyId</Code><Message>"+reason+"</Message></Error>", http.StatusForbidden)
+		http.Error(w, "<Error><Code>InvalidAccessKeyId</Code><Message>"+reason+"</Message></Error>",
+			http.StatusForbidden)
 	}))
 	defer s3.Close()
 	dir := t.TempDir()

@@ -125,12 +125,13 @@ func TestRestoreAfterTheLossOfAllServers(t *testing.T) {
 	o.run(h[0], "! (netctl service inspect shoal-backup; netctl service logs shoal-backup) 2>&1 | grep -F '$ecret'", "")
 
 	o.must(l.PowerCut(t.Context(), h[0]), l.PowerCut(t.Context(), h[1]))
-	o.run(h[2], "restic -q dump --tag cluster latest /cluster >cluster; ! RESTIC_PASSWORD= netctl snapshot restore cluster",
-		"encrypted with the password")
-	o.run(h[2], "ls repository/snapshots >before; netctl snapshot restore cluster --advertise-addr "+h[2].Address.String(), "")
+	o.run(h[2], "restic -q dump --tag cluster latest /cluster >cluster; ls repository/snapshots >before", "")
+	o.run(h[2], "! RESTIC_PASSWORD= netctl snapshot restore cluster", "encrypted with the password")
+	o.run(h[2], "netctl snapshot restore cluster --advertise-addr "+h[2].Address.String(), "")
 	o.run(h[2], "! netctl backup now", "backups are paused")
 	o.run(h[2], "! netctl backup resume", "not restored yet")
-	o.run(h[2], "! netctl backup restore", "(?s)uploaded live.*Restored volumes: 4.*provides the image \\S+ of service db.*"+
+	o.run(h[2], "! netctl backup restore", "(?s)uploaded live.*Restored volumes: 4.*"+
+		"provides the image \\S+ of service db.*"+
 		"part of node h. was not restored.*add a node.*uncopied of node h. was not restored: it has no backup")
 	o.run(h[2], "netctl load -i image.tar; netctl volume release uncopied", "")
 	join(h[2], h[3])
