@@ -198,23 +198,26 @@ func TestOlderDataNeverReplacesNewerData(t *testing.T) {
 		var targets map[string]map[string]contents
 		var copies []*api.VolumeStandby
 		var nodes []*api.Node
+		restored := false
 		save := func() {
+			restored = false
 			image, copies, nodes, targets = m.volume, m.copies(), m.view().Nodes(), maps.Clone(m.kept)
 			for id := range targets {
 				targets[id] = maps.Clone(targets[id])
 			}
 		}
 		save()
-		for range 25 {
+		m.writeAndCopy()
+		for range 20 {
 			node := rapid.SampledFrom([]string{"n1", "n2", "n3"}).Draw(r, "node")
-			action := rapid.Uint32().Draw(r, "action") * 2654435761 % 17 // rapid prefers small numbers
+			action := rapid.Uint32().Draw(r, "action") * 2654435761 % 19 // rapid prefers small numbers
 			r.Logf("action %d on %s", action, node)
 			switch action {
 			case 0:
 				m.kill(node)
 			case 1, 2:
 				m.revive(node)
-			case 3:
+			case 3, 14:
 				m.pass(10 * time.Minute)
 			case 4:
 				if n := m.view().Node(node); node != m.source {
@@ -224,14 +227,21 @@ func TestOlderDataNeverReplacesNewerData(t *testing.T) {
 			case 5:
 				save()
 			case 6:
+				restored = true
 				m.restoreVolume(image)
-			case 7: // the image of a server that is also the only manager
-				m.kill(node)
-				m.volume = image
+			case 7, 12, 13: // the image of a server that is also the only manager
+				if s := localvolumes.CurrentStandby(m.view(), "data", m.source); s != nil && node != "n3" {
+					m.kill(s.To)
+				}
+				m.volume, restored = image, true
 				m.revive(m.source)
 				m.restoreManagers(copies, nodes)
 			case 8:
-				m.restoreManagers(copies, nodes)
+				// Only the managers record that a volume has continued from older data. An earlier snapshot loses that
+				// record, and the numbers alone cannot tell the two histories apart.
+				if !restored {
+					m.restoreManagers(copies, nodes)
+				}
 			case 9:
 				// A restored copy stays older than the volume only if both are from one history.
 				if !slices.ContainsFunc(slices.Collect(maps.Values(targets[node])), func(c contents) bool {
@@ -251,8 +261,9 @@ func TestOlderDataNeverReplacesNewerData(t *testing.T) {
 					save()
 				}
 			default:
-				m.write()
-				m.runRound()
+				for range rapid.IntRange(1, 4).Draw(r, "rounds") {
+					m.writeAndCopy()
+				}
 			}
 			m.settle()
 			if id := m.newerCopy(); id != "" {
@@ -264,6 +275,10 @@ func TestOlderDataNeverReplacesNewerData(t *testing.T) {
 				}
 			}
 		}
+		for _, n := range nodes {
+			m.revive(n.ID)
+		}
+		m.writeAndCopy()
 	})
 }
 
