@@ -116,7 +116,7 @@ func newCommandTree(docker *command.DockerCli) (*cobra.Command, *cli.TopLevelCom
 	new(options).addTo(root.Flags())
 	top := cli.NewTopLevelCommand(root, docker, global, root.Flags())
 	addDockerCommands(docker, root)
-	subcommand(root, "node").AddCommand(nodeConnectCommand(docker))
+	subcommand(root, "node").AddCommand(nodeConnectCommand(docker), nodeClaimCommand(docker))
 	join := subcommand(subcommand(root, "swarm"), "join")
 	extendJoin(docker, join)
 	printSwarmWarnings(docker, join, subcommand(subcommand(root, "swarm"), "init"))

@@ -123,6 +123,8 @@ var additions = withKinds(map[string]addition{
 	"node.Capabilities.Conditions": {5, "problem codes"},
 	taskCause:                      {5, "problem codes"},
 
+	"node.DiskCounter": {DiskVersion, "disk counters"},
+
 	"cluster.RemovedNodes": {RemovalVersion, "records of removed nodes"},
 
 	"service.Losses":            {labels.LossVersion, "records of lost data"},

@@ -30,6 +30,8 @@ type Assignment struct {
 	// Heartbeat is the interval at which the node must report. After three missed heartbeats it is declared down.
 	// It is set in the first assignment of a session, and when it changes.
 	Heartbeat time.Duration `json:",omitempty"`
+	// Disk is sent only to nodes that describe their disk in the SessionRequest.
+	Disk *DiskOrder `json:",omitempty"`
 }
 
 // SessionRequest is the body of a node's request for its assignments. Nodes of protocol version 1 send none.
@@ -39,8 +41,7 @@ type SessionRequest struct {
 	// Has says what the node has from earlier sessions: for each bucket of objects, the total of their sums. A leader
 	// that does not know the field sends everything.
 	Has []uint64 `json:",omitempty"`
-	// Host is the address that the node advertises. Nodes before protocol version 6 do not send it.
-	Host string `json:",omitempty"`
+	Machine
 }
 
 // Report is a node's heartbeat to the managers, with everything that has changed on the node.
@@ -55,6 +56,8 @@ type Report struct {
 	Tasks []TaskReport `json:",omitempty"`
 	// Usage is the node's last sample of the services that scale by their load.
 	Usage []Usage `json:",omitempty"`
+	// DiskCounter is the node's Disk.Counter.
+	DiskCounter uint64 `json:",omitempty"`
 	AppliedRevision
 }
 

@@ -40,6 +40,8 @@ const (
 	PartSurvivors Part = "survivors"
 	// PartManager selects ManagerStatus, which comes from Raft.
 	PartManager Part = "manager"
+	// PartDisk selects DiskCounter, which never falls. PartAll does not select it.
+	PartDisk Part = "disk"
 )
 
 // Op is one change to one object. A Raft entry carries a list of them, which

@@ -44,6 +44,9 @@ var reportedStates = []swarm.TaskState{
 // checkStatus checks one by one.
 func checkReport(r api.Report) error {
 	r.Tasks = nil
+	if r.DiskCounter > api.DiskCounterMax {
+		return api.Errorf(api.Invalid, "the reported disk counter %d is out of range", r.DiskCounter)
+	}
 	for _, u := range r.Usage {
 		amounts := []int64{int64(u.Tasks), u.NanoCPUs, u.MemoryBytes, u.Connections,
 			int64(min(max(u.Requests, -1), usageMax+1))}

@@ -50,6 +50,14 @@ type Source interface {
 	Wake() <-chan struct{}
 }
 
+// Age is the record of a node's disk counter. The node applies the orders in its assignments to it.
+type Age interface {
+	// Disk returns the description of the disk. Its counter must be durable.
+	Disk() api.Disk
+	// SessionEnded is called with the result of each session, and of each failed request for a session.
+	SessionEnded(err error)
+}
+
 // Client keeps a session between a node and the leader.
 type Client struct {
 	// RPC calls managers; it authenticates with the node's certificate.
@@ -58,6 +66,8 @@ type Client struct {
 	NodeID string
 	// Host is the address that this node advertises. The leader uses it to detect clones. It may be empty.
 	Host string
+	// Age may be nil. It requires Host.
+	Age Age
 	// Managers returns host:port of every manager that is known now.
 	Managers func() []string
 	// Logger logs sessions that end; nil means slog.Default().
@@ -109,6 +119,9 @@ func (c *Client) session(
 	if errors.Is(context.Cause(ctx), errAbandoned) {
 		err = errAbandoned
 	}
+	if c.Age != nil {
+		c.Age.SessionEnded(err)
+	}
 	return began, err
 }
 
@@ -143,7 +156,9 @@ func (c *Client) Run(ctx context.Context, onAssignment func(api.Assignment) erro
 			return err
 		}
 		c.logger().Debug("session with a manager ended", "manager", addr, "error", err)
-		if began || rpc.TimedOut(err) || errors.Is(err, errAbandoned) { // the connection may be dead
+		rejection, _ := errors.AsType[*rpc.RejectedError](err)
+		reachedCopy := rejection != nil && rejection.Reason == rpc.OutdatedManager
+		if began || rpc.TimedOut(err) || errors.Is(err, errAbandoned) || reachedCopy { // the connection may be useless
 			c.sessions.Close()
 			c.sessions = c.RPC.CloneForSession()
 		}
@@ -221,7 +236,10 @@ func (c *Client) open(ctx context.Context, addr string) (*rpc.Stream, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	timeout := c.sessions.Timeout(addr, openTimeout).Round(time.Millisecond)
 	late := time.AfterFunc(timeout, cancel)
-	request := api.SessionRequest{Pieces: true, Has: c.received.totals[:], Host: c.Host}
+	request := api.SessionRequest{Pieces: true, Has: c.received.totals[:], Machine: api.Machine{Host: c.Host}}
+	if c.Age != nil {
+		request.Disk = new(c.Age.Disk())
+	}
 	stream, err := c.sessions.Stream(ctx, addr, sessionPath, request)
 	if late.Stop() {
 		return stream, err

@@ -33,9 +33,14 @@ type Config struct {
 	// Liveness returns whether other nodes can reach a node that the leader does not hear from. The first call starts
 	// to ask them, and may return Unknown. nil means Unknown for every node.
 	Liveness func(nodeID string) Liveness
-	// CheckMachine returns an error if the machine that advertises the host may not open the node's session. It may be
-	// nil.
-	CheckMachine func(ctx context.Context, nodeID, host string) error
+	// Self describes this manager to the nodes.
+	Self api.Leader
+	// CheckSession returns an error if the machine may not open the node's session, for a reason other than its disk
+	// counter. It may be nil.
+	CheckSession func(ctx context.Context, nodeID string, m api.Machine) error
+	// RejectCopy reports that the machine at host has the identity of a node that runs at original, and returns the
+	// error for that machine. It is required if nodes send their addresses.
+	RejectCopy func(node *api.Node, host, original string) error
 	// Logger logs nodes that go down and reports that are refused; nil means slog.Default().
 	Logger *slog.Logger
 }
@@ -71,6 +76,7 @@ type leadership struct {
 	ctx        context.Context
 	hub        *hub
 	heartbeats *heartbeats
+	incumbents *incumbents
 	applied    *appliedRevisions
 	reports    chan *pendingReport
 	scaler     *autoscale.Scaler
@@ -95,6 +101,7 @@ func (d *Dispatcher) Run(ctx context.Context) error {
 	group.Go(func() error { return t.watchHeartbeats(ctx) })
 	group.Go(func() error { return t.watchSurvivors(ctx) })
 	group.Go(func() error { return t.watchRelease(ctx) })
+	group.Go(func() error { return t.watchDisks(ctx) })
 	group.Go(func() error { return t.scaler.Run(ctx) })
 	err := group.Wait()
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
@@ -107,7 +114,7 @@ func (d *Dispatcher) begin(ctx context.Context) *leadership {
 	t := &leadership{
 		Dispatcher: d, ctx: ctx, hub: newHub(ctx, d.cfg.Store), heartbeats: newHeartbeats(),
 		applied: newAppliedRevisions(), reports: make(chan *pendingReport, reportQueue), turn: make(chan struct{}, 1),
-		scaler: autoscale.New(d.cfg.Store, d.cfg.Propose, d.cfg.Logger),
+		scaler: autoscale.New(d.cfg.Store, d.cfg.Propose, d.cfg.Logger), incumbents: newIncumbents(),
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -179,7 +186,6 @@ func (d *Dispatcher) Register(mux *rpc.Mux) {
 // serveSession starts its response only once it has accepted the node, so that a refusal reaches it as an error.
 func (d *Dispatcher) serveSession(w http.ResponseWriter, r *http.Request) error {
 	peer, _ := rpc.PeerFrom(r.Context())
-	d.heard(peer.NodeID)
 	var asked api.SessionRequest
 	if r.ContentLength != 0 {
 		if err := rpc.ReadJSON(r, &asked); err != nil {
@@ -187,9 +193,13 @@ func (d *Dispatcher) serveSession(w http.ResponseWriter, r *http.Request) error 
 		}
 	}
 	t, err := d.admit(peer.NodeID)
-	if err == nil && d.cfg.CheckMachine != nil {
-		err = d.cfg.CheckMachine(r.Context(), peer.NodeID, asked.Host)
+	if err == nil && d.cfg.CheckSession != nil {
+		err = d.cfg.CheckSession(r.Context(), peer.NodeID, asked.Machine)
 	}
+	if err != nil {
+		return err
+	}
+	first, err := t.awaitVerdict(r.Context(), peer.NodeID, asked.Machine, true)
 	if err != nil {
 		return err
 	}
@@ -200,7 +210,10 @@ func (d *Dispatcher) serveSession(w http.ResponseWriter, r *http.Request) error 
 	if err != nil {
 		return err
 	}
-	err = t.session(r.Context(), peer.NodeID, func(m message) error { return m.write(lines, asked) })
+	if asked.Disk == nil {
+		first = nil
+	}
+	err = t.session(r.Context(), peer.NodeID, first, func(m message) error { return m.write(lines, asked) })
 	if errors.Is(err, rpc.ErrTooLong) {
 		d.cfg.Logger.Error("failed to send an assignment: it is too large for the node's version of shoald, upgrade "+
 			"the node", "node", peer.NodeID, "error", err)

@@ -67,6 +67,7 @@ func (d *Dispatcher) record(ctx context.Context, nodeID string, r api.Report) er
 		t.applied.set(nodeID, r.AppliedRevision)
 	}
 	t.heartbeats.heard(nodeID, time.Now(), d.heartbeat(view))
+	t.incumbents.heard(nodeID, r.DiskCounter, time.Now())
 	t.scaler.Report(time.Now(), nodeID, r.Usage)
 	if op != nil {
 		ops = append(ops, *op)

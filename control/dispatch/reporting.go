@@ -164,6 +164,9 @@ func overloaded(err error) bool {
 
 func (c *Client) newReport(source Source) api.Report {
 	r := api.Report{NodeID: c.NodeID, AppliedRevision: source.AppliedRevision()}
+	if c.Age != nil {
+		r.DiskCounter = c.Age.Disk().Counter
+	}
 	if c.Usage != nil {
 		r.Usage = c.Usage()
 	}

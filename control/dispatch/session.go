@@ -60,7 +60,7 @@ func (d *Dispatcher) Session(ctx context.Context, nodeID string, send func(api.A
 	if err != nil {
 		return err
 	}
-	return t.session(ctx, nodeID, func(m message) error { return send(m.whole()) })
+	return t.session(ctx, nodeID, nil, func(m message) error { return send(m.whole()) })
 }
 
 // admit returns the leadership that serves a node, or why none does.
@@ -72,14 +72,15 @@ func (d *Dispatcher) admit(nodeID string) (*leadership, error) {
 	return t, err
 }
 
-func (t *leadership) session(ctx context.Context, nodeID string, send func(message) error) error {
+// session serves an admitted machine. first is nil if the machine has no disk counter.
+func (t *leadership) session(ctx context.Context, nodeID string, first *api.DiskOrder, send func(message) error) error {
 	inner, end := context.WithCancelCause(ctx)
 	defer end(nil)
 	defer context.AfterFunc(t.ctx, func() { end(t.notLeader()) })()
 	s := t.hub.open(nodeID, end)
 	defer t.hub.close(s)
 	began := time.Now()
-	err := t.stream(inner, s, send)
+	err := t.stream(inner, s, first, send)
 	if ctx.Err() != nil {
 		t.heartbeats.streamBroke(nodeID, time.Now(), t.heartbeat(t.cfg.Store.View()), time.Since(began))
 	}
@@ -87,7 +88,7 @@ func (t *leadership) session(ctx context.Context, nodeID string, send func(messa
 }
 
 // stream sends the changes to the node until ctx ends or an error occurs.
-func (t *leadership) stream(ctx context.Context, s *nodeStream, send func(message) error) error {
+func (t *leadership) stream(ctx context.Context, s *nodeStream, first *api.DiskOrder, send func(message) error) error {
 	select { // first assignments are large: one at a time, so that they hold up nothing else
 	case t.turn <- struct{}{}:
 	case <-ctx.Done():
@@ -95,12 +96,15 @@ func (t *leadership) stream(ctx context.Context, s *nodeStream, send func(messag
 	}
 	m, removed := t.hub.flush(s)
 	<-t.turn
-	m.Full = true
+	m.Full, m.Disk = true, first
 	for told := time.Duration(0); !removed; m, removed = t.hub.flush(s) {
 		if period := t.heartbeat(t.cfg.Store.View()); period != told {
 			m.Heartbeat, told = period, period
 		}
-		if m.Full || m.Confirm || m.Heartbeat != 0 || len(m.changes) > 0 {
+		if first != nil && !m.Full {
+			m.Disk = t.incumbents.takeOrder(s.nodeID)
+		}
+		if m.Full || m.Confirm || m.Heartbeat != 0 || m.Disk != nil || len(m.changes) > 0 {
 			if err := send(m); err != nil {
 				return err
 			}

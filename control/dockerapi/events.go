@@ -187,6 +187,9 @@ func eventOf(c store.Change, committed time.Time) (m events.Message, ok bool) {
 		m.Actor.Attributes = serviceAttributes(old, o)
 	case *api.Node:
 		old, _ := c.Old.(*api.Node)
+		if old != nil && o.DiskCounter > old.DiskCounter && o.UpdatedAt.Equal(old.UpdatedAt) { // nothing else changed
+			return m, false
+		}
 		m.Actor.Attributes = nodeAttributes(old, o)
 	case *api.Network:
 		if o.Predefined { // the nodes had it before, only its entry is new

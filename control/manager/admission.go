@@ -55,31 +55,66 @@ func (m *Manager) rejectNonMember(c *api.Cluster, id, from string) error {
 // current reports whether this manager's store follows a leader.
 func (m *Manager) current() bool { return m.CaughtUp() && m.leader() != "" }
 
-// checkMachine rejects a machine that advertises the host, if the node is also running at the address that the cluster
-// has stored. The disk of one machine is then a copy. The machine that the cluster is using stays, because it has the
-// current data. If nothing responds there, the node has simply moved. host is "" for a node that does not send it.
-func (m *Manager) checkMachine(ctx context.Context, id, host string) error {
-	view := m.store.View()
-	n := view.Node(id)
-	if n == nil || host == "" || n.Status.Addr == "" || n.Status.Addr == host {
+// checkSession contains the checks of a session request that do not use the disk counter.
+func (m *Manager) checkSession(ctx context.Context, id string, machine api.Machine) error {
+	if err := m.checkNotOutdated(id, machine.Disk); err != nil {
+		return err
+	}
+	return m.probeOriginal(ctx, id, machine)
+}
+
+// hasMoved returns the node if the cluster has stored another address for it than host, or else nil. host is "" for a
+// node that does not send it.
+func (m *Manager) hasMoved(id, host string) *api.Node {
+	n := m.store.View().Node(id)
+	// Behind NAT, this manager can respond at both its previous and its new address.
+	isSelf := id == m.cfg.NodeID && host == hostOf(m.cfg.Advertise)
+	if n == nil || host == "" || n.Status.Addr == "" || n.Status.Addr == host || isSelf {
+		return nil
+	}
+	return n
+}
+
+// probeOriginal rejects a machine if the node is also running at its stored address, with a release that has no disk
+// counter. The dispatcher decides about all other nodes.
+func (m *Manager) probeOriginal(ctx context.Context, id string, machine api.Machine) error {
+	n := m.hasMoved(id, machine.Host)
+	if n == nil || n.ProtocolVersion() >= api.DiskVersion {
 		return nil
 	}
 	addr, err := netip.ParseAddr(n.Status.Addr)
-	// Behind NAT, this manager can respond at both its previous and its new address.
-	if err != nil || id == m.cfg.NodeID && host == hostOf(m.cfg.Advertise) {
+	if err != nil {
 		return nil //nolint:nilerr // A stored value that is not an address cannot be probed.
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	if !m.cfg.Node.RunsAt(ctx, id, netip.AddrPortFrom(addr, view.Cluster().Ports().Gossip)) {
+	if !m.cfg.Node.RunsAt(ctx, id, netip.AddrPortFrom(addr, m.store.View().Cluster().Ports().Gossip)) {
 		return nil
 	}
-	// Only a parsed address is shown, because the caller chooses the text.
-	claimed, _ := netip.ParseAddr(host) //nolint:errcheck // The zero value is shown as "invalid IP".
+	return m.rejectCopy(n, machine.Host, n.Status.Addr)
+}
+
+// checkVoterAddress keeps a copy from taking over the vote of its original. A manager may change its address in Raft
+// only after the dispatcher has admitted it there.
+func (m *Manager) checkVoterAddress(ctx context.Context, id, host string) error {
+	if n := m.hasMoved(id, host); n != nil && n.ProtocolVersion() >= api.DiskVersion {
+		return api.Errorf(api.Unavailable, "node %s has not reported its new address yet", n.Description.Hostname)
+	}
+	return m.probeOriginal(ctx, id, api.Machine{Host: host})
+}
+
+// rejectCopy reports a second machine with a node's identity, and returns the final error for that machine.
+func (m *Manager) rejectCopy(n *api.Node, host, original string) error {
 	message := fmt.Sprintf("the machine at %s has the same identity as node %s, which is running at %s",
-		claimed.WithZone(""), n.Description.Hostname, addr)
-	m.rejected.note(time.Now(), api.Condition{Code: problem.NodeCloned, Object: id, Message: message})
-	return &rpc.RejectedError{Reason: rpc.Cloned, Original: n.Status.Addr, Message: message}
+		printableHost(host), n.Description.Hostname, printableHost(original))
+	m.rejected.note(time.Now(), api.Condition{Code: problem.NodeCloned, Object: n.ID, Message: message})
+	return &rpc.RejectedError{Reason: rpc.Cloned, Original: original, Message: message}
+}
+
+// printableHost returns only a parsed address, because the caller chooses the text.
+func printableHost(host string) netip.Addr {
+	addr, _ := netip.ParseAddr(host) //nolint:errcheck // The zero value is shown as "invalid IP".
+	return addr.WithZone("")
 }
 
 func hostOf(hostPort string) string {

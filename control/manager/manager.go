@@ -41,12 +41,13 @@ type Node interface {
 	Superseded(addr string)
 	// Expel is called when another manager has rejected this node for good.
 	Expel(*rpc.RejectedError)
-	// RunsAt reports whether the machine at a gossip address proves that it is the node.
+	// RunsAt reports whether the machine at a gossip address proves that it is the node. It is used only for
+	// nodes that have no disk counter.
 	RunsAt(ctx context.Context, nodeID string, gossipAddr netip.AddrPort) bool
 }
 
-// Config configures a Manager. All fields are required except Autolock, Dial, Election, WasMember, Recover and
-// Registry.
+// Config configures a Manager. All fields are required except Autolock, Dial, Election, WasMember, Recover,
+// History and Registry.
 type Config struct {
 	NodeID string
 	Node   Node
@@ -70,6 +71,8 @@ type Config struct {
 	// Recover makes this manager the only member of a new Raft group, with everything in its log. It is for a
 	// majority that is lost for good. The caller must then call TakeOver.
 	Recover bool
+	// History is the result of Manager.History after the previous start.
+	History History
 	// Served records the connections of tunnel nodes. It may be nil.
 	Served *join.Served
 	// Registry queries registries for automatic image updates. nil disables these updates.
@@ -95,15 +98,20 @@ type Manager struct {
 	showsKnown atomic.Bool
 	started    time.Time
 	rejected   rejectedMachines
+	history    History
 }
 
 // Start starts a manager with the state in its directory. It belongs to no cluster until Bootstrap is called or
 // another manager has added it.
 func Start(cfg Config) (*Manager, error) {
 	m := &Manager{cfg: cfg, store: store.New(), client: cfg.Client, caughtUp: make(chan struct{}), started: time.Now()}
+	if cfg.Recover {
+		cfg.History = History{Recovery: nextRecovery(cfg.History.Recovery)}
+	}
 	m.dispatcher = dispatch.New(dispatch.Config{
 		Store: m.store, Propose: m.proposeHere, Leader: m.leader, Liveness: cfg.Node.Liveness, Logger: cfg.Logger,
-		CheckMachine: m.checkMachine,
+		Self:         api.Leader{NodeID: cfg.NodeID, Host: hostOf(cfg.Advertise), Recovery: cfg.History.Recovery},
+		CheckSession: m.checkSession, RejectCopy: m.rejectCopy,
 	})
 	opened := make(chan struct{})
 	m.server = rpc.New(rpc.Config{
@@ -121,6 +129,7 @@ func Start(cfg Config) (*Manager, error) {
 	if err != nil {
 		return nil, errors.Join(err, m.server.Close())
 	}
+	m.history = cfg.History.started(hostOf(cfg.Advertise), m.raft.LastIndex(), m.raft.IsAlone())
 	close(opened)
 	return m, nil
 }

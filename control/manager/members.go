@@ -178,7 +178,7 @@ func managersOf(nodes []*api.Node) map[string]bool {
 // and becomes a voter once it has caught up. last is the last index of its log, nil from managers of a version that
 // does not send it.
 func (m *Manager) AdmitVoter(ctx context.Context, id, addr string, last *uint64) error {
-	if err := m.checkMachine(ctx, id, hostOf(addr)); err != nil { // a clone would take over the original's vote
+	if err := m.checkVoterAddress(ctx, id, hostOf(addr)); err != nil {
 		return err
 	}
 	m.changing.Lock()

@@ -34,7 +34,7 @@ func (m *Manager) groupOf(ctx context.Context, addr string) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, groupWait)
 	defer cancel()
 	var reply groupReply
-	err := m.client.Call(ctx, addr, http.MethodPost, groupPath, groupRequest{}, &reply)
+	err := m.client.Call(ctx, addr, http.MethodPost, groupPath, api.Machine{}, &reply)
 	if api.KindOf(err) == api.NotFound {
 		return 0, nil
 	}

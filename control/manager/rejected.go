@@ -68,7 +68,7 @@ func (r *rejectedMachines) conditions(now time.Time) (list []api.Condition) {
 	defer r.mu.Unlock()
 	r.expire(now)
 	for _, c := range r.calls {
-		if c.Code == problem.NodeCloned || c.last.Sub(c.first) >= activeAfter {
+		if c.Code != problem.RemovedNodeActive || c.last.Sub(c.first) >= activeAfter {
 			list = append(list, c.Condition)
 		}
 	}

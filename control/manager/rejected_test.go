@@ -29,7 +29,7 @@ func TestOnlyARecordedRemovalIsFinal(t *testing.T) {
 		})
 		var rejection *rpc.RejectedError
 		g.until("the manager responds", func() (current bool) {
-			rejection, current = CheckMembership(t.Context(), client, []string{m.addr}, "")
+			rejection, current = CheckMembership(t.Context(), client, []string{m.addr}, api.Machine{})
 			return current
 		})
 		if final := version >= api.RemovalVersion; (rejection != nil) != final {

@@ -91,6 +91,9 @@ func (n *Node) IsVoter() bool {
 	})
 }
 
+// IsAlone reports whether the newest list of managers contains only this member.
+func (n *Node) IsAlone() bool { return n.IsVoter() && len(n.servers()) == 1 }
+
 // HasMoved reports whether the newest list of managers has this member at an address other than its current one.
 func (n *Node) HasMoved() bool {
 	return slices.ContainsFunc(n.servers(), func(s raft.Server) bool {

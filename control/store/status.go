@@ -24,6 +24,9 @@ func (t *txn) status(old api.Object, op api.Op) error {
 		if old == nil {
 			return nil
 		}
+		if op.Part == api.PartDisk {
+			return t.raiseDiskCounter(old.(*api.Node), report.DiskCounter)
+		}
 		if next := nodeStatus(old.(*api.Node), report, op.Part); next != nil {
 			return t.put(old, t.stamp(old, next))
 		}
@@ -51,6 +54,18 @@ func (t *txn) taskStatus(old, report *api.Task) *api.Task {
 		return nil
 	}
 	return &next
+}
+
+// raiseDiskCounter keeps UpdatedAt, because users and problems read it as the time of the node's last change.
+func (t *txn) raiseDiskCounter(old *api.Node, counter uint64) error {
+	if counter <= old.DiskCounter {
+		return nil
+	}
+	next := *old
+	next.DiskCounter = counter
+	raised := t.stamp(old, &next).(*api.Node)
+	raised.UpdatedAt = old.UpdatedAt
+	return t.put(old, raised)
 }
 
 // nodeStatus returns the node with one part of the report, nil if that contains nothing new.

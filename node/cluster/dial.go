@@ -16,7 +16,8 @@ import (
 // a quorum to change it.
 func (m *member) dial(ctx context.Context, network, address string) (net.Conn, error) {
 	if w := m.currentAgent(); w != nil {
-		if moved, ok := w.Network().MovedManager(address); ok {
+		moved, ok := w.Network().MovedManager(address)
+		if ok && (m.manager() != nil || !m.age.distrustsMove(address, moved)) {
 			if conn, err := m.dialDirect(ctx, network, moved); err == nil {
 				return conn, nil
 			}

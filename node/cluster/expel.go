@@ -5,10 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
 	"net/netip"
 	"slices"
+	"strconv"
 	"time"
 
+	"shoal/control/api"
 	"shoal/control/ca"
 	"shoal/control/manager"
 	"shoal/control/rpc"
@@ -27,8 +30,6 @@ type expelledError struct {
 	NodeID   string
 	Reason   rpc.Rejection
 	Original string `json:",omitempty"`
-
-	file string
 }
 
 func (e *expelledError) Error() string {
@@ -36,10 +37,13 @@ func (e *expelledError) Error() string {
 		`"docker swarm leave" and join as a new node`
 	if e.Reason == rpc.Cloned {
 		return fmt.Sprintf("this machine is a copy of the node that is running at %s. %s. To replace that machine "+
-			"instead, shut it down, delete %s and restart shoald", e.Original, next, e.file)
+			`instead, run "netctl node claim" here`, e.Original, next)
 	}
 	return "this node was removed from its swarm. " + next
 }
+
+// errContested keeps a machine with an older disk from starting until the leader has decided about it.
+var errContested = errors.New("this machine has an older copy of the node's disk, and waits until the node is down")
 
 // IsExpelled reports whether the reason from Node.Status means that the cluster has rejected this machine for good.
 func IsExpelled(excluded error) bool { return errors.As(excluded, new(*expelledError)) }
@@ -49,11 +53,11 @@ func (m *member) Expel(rejection *rpc.RejectedError) { m.node.expel(m.joinState(
 
 // expel records a final rejection. Supervise then stops the member, because a member's loop cannot wait for itself.
 func (n *Node) expel(nodeID string, rejection *rpc.RejectedError) {
-	e := &expelledError{nodeID, rejection.Reason, rejection.Original, n.path(expelledFile)}
+	e := &expelledError{nodeID, rejection.Reason, rejection.Original}
 	if !n.expelled.CompareAndSwap(nil, e) {
 		return
 	}
-	if err := durable.WriteJSON(e.file, e); err != nil {
+	if err := durable.WriteJSON(n.path(expelledFile), e); err != nil {
 		n.cfg.Logger.Error("failed to record that the swarm has rejected this node, stopping anyway", "error", err)
 	}
 }
@@ -63,8 +67,8 @@ func (n *Node) checkExpelled(nodeID string) error {
 	if e := n.expelled.Load(); e != nil {
 		return e
 	}
-	e := &expelledError{file: n.path(expelledFile)}
-	switch err := durable.ReadJSON(e.file, e, nil); {
+	e := new(expelledError)
+	switch err := durable.ReadJSON(n.path(expelledFile), e, nil); {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
 	case err != nil:
@@ -75,17 +79,27 @@ func (n *Node) checkExpelled(nodeID string) error {
 	return e
 }
 
-// askBeforeStart returns an *expelledError if a manager rejects the node. Without this check, a removed or cloned
-// machine would gossip, vote and claim floating addresses until its session with the leader is rejected.
+// askBeforeStart returns an *expelledError or errContested if a manager rejects the node. Without this check, a removed
+// or cloned machine would gossip, vote and claim floating addresses until its session with the leader is rejected.
 func (n *Node) askBeforeStart(state *State, creds *ca.Credentials) error {
-	others := state.otherManagers()
+	others, record := state.otherManagers(), n.loadAge(state.NodeID).current()
+	if former := record.Manager.Host; len(others) == 0 && former != "" && former != state.advertisedHost() {
+		// A copy of the only manager finds its original at its former address.
+		others = []string{net.JoinHostPort(former, strconv.Itoa(int(portOf(state.AdvertiseAddr))))}
+	}
 	// A tunnel node has no route to the managers yet. A member that follows a new address must not be delayed.
 	if len(others) == 0 || state.Tunneled || n.hasRun.Load() {
 		return nil
 	}
 	client := rpc.NewClient(ca.NewSource(creds), n.cfg.Underlay.Dial)
 	defer client.Close()
-	if rejection, _ := manager.CheckMembership(n.base, client, others, state.advertisedHost()); rejection != nil {
+	machine := api.Machine{Host: state.advertisedHost(), Disk: &record.Disk}
+	rejection, _ := manager.CheckMembership(n.base, client, others, machine)
+	if rejection != nil && rejection.Reason == rpc.Contested {
+		return fmt.Errorf(`%w: %s. To use this machine anyway, run "netctl node claim" here`, errContested,
+			rejection.Message)
+	}
+	if rejection != nil {
 		n.expel(state.NodeID, rejection)
 	}
 	return n.checkExpelled(state.NodeID)

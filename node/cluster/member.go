@@ -23,6 +23,7 @@ import (
 type member struct {
 	node   *Node
 	state  *State
+	age    *age
 	source *ca.Source
 	client *rpc.Client
 	// session is the connection to the leader. endSession closes it and waits for its end.
@@ -117,6 +118,7 @@ func (m *member) resume(ctx context.Context) error {
 		m.node.cfg.Logger.Warn("failed to load the saved assignments, waiting for a manager to resend them", "error",
 			err)
 	}
+	m.age.resume(known.Revision)
 	m.startTunnel(ctx, known.Cluster, known.Nodes)
 	if known.Cluster == nil || known.Nodes[m.state.NodeID] == nil {
 		return nil
@@ -126,6 +128,10 @@ func (m *member) resume(ctx context.Context) error {
 
 // assign applies one assignment of the leader. The first one also starts network and agent.
 func (m *member) assign(ctx context.Context, a api.Assignment) error {
+	m.age.follow(a)
+	if a.Disk != nil && !a.Full { // a session starts with a report anyway
+		m.reportSoon()
+	}
 	m.followTunnel(ctx, a)
 	if m.currentAgent() == nil {
 		cluster, self, err := discovery.SelfOf(a, m.state.NodeID)
@@ -308,7 +314,7 @@ func (n *Node) newMember(state *State, creds *ca.Credentials) (*member, error) {
 	m := &member{
 		node: n, state: state, source: ca.NewSource(creds), endpointKey: key, ready: make(chan struct{}),
 		obstacle: make(chan error, 1), hasNetworks: make(chan struct{}, 1),
-		desiredRole: newLatest[swarm.NodeRole](), authority: newLatest[*api.Cluster](),
+		desiredRole: newLatest[swarm.NodeRole](), authority: newLatest[*api.Cluster](), age: n.loadAge(state.NodeID),
 	}
 	if err := m.newTunnel(); err != nil {
 		return nil, err
@@ -316,7 +322,7 @@ func (n *Node) newMember(state *State, creds *ca.Credentials) (*member, error) {
 	m.snapshots = snapshots.NewKeeper(n.path(snapshotDir), creds.Identity.ClusterID, n.autolock.Key())
 	m.client = rpc.NewClient(m.source, m.dial)
 	m.session = &dispatch.Client{RPC: m.client, NodeID: state.NodeID, Managers: m.Managers, Logger: n.cfg.Logger,
-		WhyNoLeader: m.whyNoLeader, Usage: m.usage, Host: state.advertisedHost()}
+		WhyNoLeader: m.whyNoLeader, Usage: m.usage, Host: state.advertisedHost(), Age: m.age}
 	if state.Role != swarm.NodeRoleManager {
 		err = errors.Join(n.forgetState(), m.snapshots.RemoveAll()) // files that only managers may have
 	} else {

@@ -3,6 +3,7 @@ package cluster
 import (
 	"fmt"
 	"net/netip"
+	"time"
 
 	"shoal/overlay/nodetunnel"
 )
@@ -21,7 +22,7 @@ func (m *member) warnings() (out []string) {
 		out = append(out, fmt.Sprintf("WARNING: %s: run docker swarm leave here and docker node rm --force %s on a "+
 			"manager, and then netctl swarm join --tunnel --token TOKEN HOST:PORT", message, m.joinState().NodeID))
 	}
-	for _, condition := range m.tunnel.Conditions() {
+	for _, condition := range append(m.age.conditions(time.Now()), m.tunnel.Conditions()...) {
 		out = append(out, "WARNING: "+condition.Message)
 	}
 	return out

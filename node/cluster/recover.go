@@ -83,6 +83,9 @@ func (n *Node) saveRequestedAddrs(req swarm.InitRequest) error {
 	if err != nil {
 		return err
 	}
+	if err := n.loadAge(state.NodeID).confirm(true); err != nil { // a recovery also overrides a running original
+		return err
+	}
 	return n.saveJoinState(state)
 }
 

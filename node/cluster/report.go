@@ -3,7 +3,9 @@ package cluster
 import (
 	"crypto/ed25519"
 	"net"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -28,7 +30,7 @@ func (s source) Node() api.NodeReport {
 	if w := s.m.currentAgent(); w != nil && len(r.TunnelIdentity.Addrs) > 0 {
 		r.TunnelIdentity.MTU = w.Network().Syncer().Self().MTU
 	}
-	for _, condition := range s.m.tunnel.Conditions() {
+	for _, condition := range slices.Concat(s.m.tunnel.Conditions(), s.m.age.conditions(time.Now())) {
 		addCondition(&r, condition)
 	}
 	s.m.recheckNAT()

@@ -91,7 +91,7 @@ func (n *Node) checkClusterIsLost(ctx context.Context, saved *store.View, state 
 	}
 	client := rpc.NewClient(ca.NewSource(creds), n.cfg.Underlay.Dial)
 	defer client.Close()
-	if _, hasLeader := manager.CheckMembership(ctx, client, others, ""); hasLeader {
+	if _, hasLeader := manager.CheckMembership(ctx, client, others, api.Machine{}); hasLeader {
 		return api.Errorf(api.Invalid, "the snapshot's swarm still has a leader, and this machine has the address of "+
 			"its node %s: join the swarm instead, or restore on a machine with another address",
 			replaced.Description.Hostname)

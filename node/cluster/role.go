@@ -212,10 +212,13 @@ func (m *member) startManager(alone bool) error {
 		NodeID: state.NodeID, Node: m, Dir: m.node.path("raft"), Autolock: m.node.autolock,
 		Listener: listener, Advertise: state.AdvertiseAddr, Dial: m.dial,
 		Source: m.source, Client: m.client, Election: m.node.cfg.Election, Logger: m.node.cfg.Logger,
-		WasMember: state.restarted, Recover: alone, Registry: m.node.cfg.Registry,
+		WasMember: state.restarted, Recover: alone, Registry: m.node.cfg.Registry, History: m.age.current().Manager,
 	})
 	if err != nil {
 		return err
+	}
+	if err := m.age.change(func(r *ageRecord) { r.Manager = mgr.History() }); err != nil {
+		m.node.cfg.Logger.Error("failed to record the manager's address, starting anyway", "error", err)
 	}
 	m.part.Store(&managerPart{Manager: mgr, stop: func() {}})
 	return nil

@@ -81,7 +81,7 @@ func (n *Node) saveJoinState(m *State) error {
 
 // clusterPaths are the files and directories below the state directory that belong to a cluster.
 var clusterPaths = []string{
-	membershipFile, "certificates", "raft", damagedRaft, "agent/assigned.json", "network", expelledFile,
+	membershipFile, "certificates", "raft", damagedRaft, "agent/assigned.json", "network", expelledFile, ageFile,
 }
 
 // forget deletes everything that belongs to the cluster. The membership file goes first: after a crash in between,

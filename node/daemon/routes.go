@@ -29,6 +29,7 @@ func (d *Daemon) routes(engine *engineapi.API, swarm *dockerapi.API) *wire.Route
 	rt.Handle(routes.ImageReplicate, d.images.ServeReplicate)
 	rt.Handle(routes.TunnelJoin, d.joinTunnel)
 	rt.Handle(routes.NodeConnect, d.connectNode)
+	rt.Handle(routes.NodeClaim, d.claimNode)
 	rt.Handle(routes.TunnelsRotate, d.rotate)
 	rt.Handle(routes.SnapshotList, d.listSnapshots)
 	rt.Handle(routes.SnapshotSave, d.saveSnapshot)
@@ -37,6 +38,13 @@ func (d *Daemon) routes(engine *engineapi.API, swarm *dockerapi.API) *wire.Route
 	rt.Handle(routes.BackupPlan, d.planBackup)
 	mountProfiles(rt)
 	return rt
+}
+
+func (d *Daemon) claimNode(w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
+	if err := d.cluster.Claim(); err != nil {
+		return err
+	}
+	return wire.WriteJSON(w, http.StatusOK, struct{}{})
 }
 
 func (d *Daemon) listSnapshots(w http.ResponseWriter, _ *http.Request, _ map[string]string) error {

@@ -16,7 +16,7 @@ import (
 
 // ownNames lists the entries of a directory that only Shoal uses. A test compares it with state-on-disk.md.
 var ownNames = []string{
-	"agent", "autolock.json", "bridges", "build", "certificates", "containers", "events", "expelled.json",
+	"age.json", "agent", "autolock.json", "bridges", "build", "certificates", "containers", "events", "expelled.json",
 	"gateway-subnet.json", "http", "lock", "lost+found", "membership.json", "network", "plugins", "raft",
 	"raft.damaged", "snapshots", "stdio", "streams", "tunnel-peers.json", "volumes",
 }

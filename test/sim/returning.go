@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -115,16 +114,24 @@ func (c *Cluster) cloneWith(fill func(stateDir string) error) (*Host, error) {
 	if err := fill(h.stateDir()); err != nil {
 		return nil, err
 	}
-	// A real machine follows the address of its interface, which a simulated machine does not have.
+	return h, h.followAddress()
+}
+
+// followAddress makes a stopped node use its host's address. A real machine follows the address of its interface, which
+// a simulated machine does not have.
+func (h *Host) followAddress() error {
 	var state cluster.State
 	path := filepath.Join(h.stateDir(), "membership.json")
 	if err := durable.ReadJSON(path, &state, nil); err != nil {
-		return nil, err
+		return err
 	}
-	at := netip.AddrPortFrom(h.addr, controlPort).String()
+	at := h.control()
+	if i := slices.Index(state.Managers, state.AdvertiseAddr); i >= 0 {
+		state.Managers[i] = at
+	}
 	state.ListenAddr, state.AdvertiseAddr, state.DataPathAddr = at, at, h.addr.String()
 	state.Options = cluster.AddrOptions{Listen: at, Advertise: at}
-	return h, durable.WriteJSON(path, state)
+	return durable.WriteJSON(path, state)
 }
 
 // cloneStarts starts a copy of a worker or a manager next to its original.

@@ -50,6 +50,7 @@ var operations = map[string]operation{
 	"lose-database":    {run: (*cluster).loseDatabase, movesAddress: true, losesHosts: true, restarts: true},
 	"old-database":     {run: (*cluster).oldDatabaseReturns, movesAddress: true, losesHosts: true, restarts: true},
 	"clone":            {run: (*cluster).cloneStarts},
+	"slow-original":    {run: (*cluster).slowOriginal, movesAddress: true, losesHosts: true},
 	"toggle-tunnel":    {run: (*cluster).toggleTunnel, movesAddress: true, removesHost: true, restarts: true},
 	"rotate-node-ca":   {run: commands("swarm ca --rotate --quiet"), overlaps: true},
 	"rotate-site-ca":   {run: (*cluster).rotateSiteCA},

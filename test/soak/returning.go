@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"strings"
+	"time"
 
 	"shoal/test/framework/lab"
 )
@@ -69,7 +70,18 @@ func (c *cluster) oldDiskReturns(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(c.cutPower(ctx, h), c.Lab.ReplaceDisk(ctx, h, file), os.Remove(file), c.Lab.Heal(ctx))
+	err = errors.Join(c.cutPower(ctx, h), c.Lab.ReplaceDisk(ctx, h, file), os.Remove(file), c.Lab.Heal(ctx))
+	if err != nil || c.runsRelease() {
+		return err
+	}
+	err = c.await(ctx, "the notice about the older disk", func(ctx context.Context) error {
+		text, err := c.output(ctx, c.manager(), "status", nil)
+		if err == nil && !strings.Contains(text, h.Name+" has returned with an older disk") {
+			err = fmt.Errorf("the status is %q", text)
+		}
+		return err
+	})
+	return errors.Join(err, c.runOn(ctx, h, "node claim"))
 }
 
 // cloneStarts starts a copy of a manager or a worker next to its original.
@@ -77,7 +89,22 @@ func (c *cluster) cloneStarts(ctx context.Context) error {
 	if c.runsRelease() {
 		return nil
 	}
-	original := c.otherHost(c.tunneled)
+	return c.rejectClone(ctx, c.otherHost(c.tunneled))
+}
+
+// slowOriginal starts a copy of a worker whose round trip takes 0.6 s.
+func (c *cluster) slowOriginal(ctx context.Context) error {
+	original := pick(c.random, c.Lab.Hosts()[lab.Managers:]...)
+	if c.runsRelease() || original.Name == c.tunneled {
+		return nil
+	}
+	if err := c.Lab.ShapeLink(ctx, original, lab.Link{Delay: 300 * time.Millisecond}); err != nil {
+		return err
+	}
+	return errors.Join(c.rejectClone(ctx, original), c.Lab.Heal(ctx))
+}
+
+func (c *cluster) rejectClone(ctx context.Context, original lab.Host) error {
 	return c.Lab.WithClone(ctx, original, func(clone lab.Host) error {
 		return c.awaitExclusion(ctx, clone, "copy of the node that is running at "+original.Address.String())
 	})

@@ -53,6 +53,7 @@ var (
 	BackupPlan    = Typed[backup.Plan]{routes.BackupPlan}
 	TunnelJoin    = Typed[struct{}]{routes.TunnelJoin}
 	NodeConnect   = Typed[api.Node]{routes.NodeConnect}
+	NodeClaim     = Typed[struct{}]{routes.NodeClaim}
 	TunnelsRotate = Typed[struct{ Epoch uint64 }]{routes.TunnelsRotate}
 	ServiceCheck  = Typed[struct{}]{routes.ServiceCheck}
 	StackCheck    = Typed[api.StackCheck]{routes.StackCheck}

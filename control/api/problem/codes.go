@@ -165,8 +165,6 @@ var (
 		"Manager {node} receives requests from a machine that is not in the swarm",
 		"That machine may still run tasks and hold floating addresses. Run docker swarm leave --force on it, or shut "+
 			"it down.")
-	NodeCloned = define("node-cloned", KindNode, Notice, "Manager {node} has rejected a copy of a node",
-		"The copy has stopped its tasks. To use it as another node, run docker swarm leave on it and join the swarm.")
 	UnknownCondition = define("unknown-condition", KindNode, Error, "Node {node} reports a problem", runDrift)
 )
 

@@ -171,6 +171,7 @@ var (
 	SnapshotCheck   = declare("POST /shoal/snapshot/check", Write, Closed, ClusterState)
 	TunnelJoin      = declare("POST /shoal/swarm/join-tunnel", Write, Closed)
 	NodeConnect     = declare("POST /shoal/nodes/connect", Write, Closed, ClusterState)
+	NodeClaim       = declare("POST /shoal/node/claim", Write, Closed)
 	TunnelsRotate   = declare("POST /shoal/rotate", Write, Closed, ClusterState)
 	ServiceCheck    = declare("POST /shoal/services/check", Write, Closed, ClusterState)
 	StackCheck      = declare("POST /shoal/stacks/check", Write, Open, ClusterState)

@@ -14,6 +14,7 @@ var exemptions = []struct{ pattern, reason string }{
 	{`auth|(snapshot|services|stacks|paths)/check|containers/(wait|resize|forward)|exec/resize|backups/plan`,
 		"it stores nothing"},
 	{`volumes(/release|/standbys)?`, "the user names the volume or the copy to give up"},
+	{`node/claim`, "the user names the machine whose data to use, and both machines keep their volumes"},
 	{`volumes/(create|import|import/stripped)|images/replicate`, "it only adds a volume or a copy"},
 	{`volumes/moves|snapshot`, "the soak test interrupts moves and restores snapshots while a database is written"},
 	{`build(/cancel|/prune)?|session|grpc|commit|images(/load|/create|/push|/tag|/prune)?`,
