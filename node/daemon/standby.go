@@ -39,6 +39,6 @@ func (n *member) runStandbys(ctx context.Context) {
 	uploads.Go(func() { n.d.uploads.Run(ctx, n.cfg.State.NodeID, n.agent.Assigned, n.d.cfg.Logger) })
 	n.d.standbys.Run(ctx, standby.Member{
 		NodeID: n.cfg.State.NodeID, Assigned: n.agent.Assigned, Post: n.peerClient.Post,
-		FetchImage: moverNode{n}.FetchImage,
+		FetchImage: moverNode{n}.FetchImage, OutdatedVolumes: n.agent.OutdatedVolumes,
 	})
 }

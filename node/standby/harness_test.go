@@ -44,6 +44,7 @@ type pair struct {
 	// cutAfter ends each response after that many bytes. received counts the bytes in both directions.
 	cutAfter, received atomic.Int64
 	fetch              atomic.Pointer[func() error]
+	outdated           atomic.Pointer[map[string]uint64]
 	duringPause        atomic.Pointer[func() error]
 	paused             atomic.Pointer[[]string]
 }
@@ -66,6 +67,7 @@ func newPairOn(t *testing.T, to, targetDir string) *pair {
 	}
 	p.assigned.Store(&agent.Assigned{})
 	p.cutAfter.Store(1 << 40)
+	p.outdated.Store(&map[string]uint64{})
 	p.source, _ = p.start("source", p.sourceDir)
 	for _, name := range p.standby.Volumes {
 		p.must(p.mount(name, name+"-user"), p.write(name, "file", "first"))
@@ -104,6 +106,7 @@ func (p *pair) start(nodeID, dir string) (k *Keeper, stop func()) {
 	running.Go(func() {
 		k.Run(ctx, Member{
 			NodeID: nodeID, Assigned: func() agent.Assigned { return *p.assigned.Load() }, Post: p.post,
+			OutdatedVolumes: func() map[string]uint64 { return *p.outdated.Load() },
 			FetchImage: func(ctx context.Context, _, _ string) error {
 				if fetch := p.fetch.Load(); fetch != nil {
 					return (*fetch)()

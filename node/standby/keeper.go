@@ -55,6 +55,8 @@ type Member struct {
 	NodeID string
 	// Assigned returns what the managers have sent to this node.
 	Assigned func() agent.Assigned
+	// OutdatedVolumes returns the node's volumes that are older than any of their copies.
+	OutdatedVolumes func() map[string]uint64
 	// Post sends a request to another node.
 	Post func(ctx context.Context, nodeID, path string, query url.Values, body io.Reader) (io.ReadCloser, error)
 	// FetchImage makes an image available on this node.

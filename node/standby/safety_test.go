@@ -109,6 +109,15 @@ func TestOlderSourceKeepsTheCopy(t *testing.T) {
 	}
 }
 
+func TestOutdatedVolumeKeepsItsNumber(t *testing.T) {
+	p := newPair(t, "target")
+	round := p.round("").Round
+	p.outdated.Store(&map[string]uint64{"logs": round})
+	if p.round(api.StandbyFailed); p.source.cfg.Volumes.StandbyRound("data") != round {
+		t.Error("the round has raised the number of a group that is older than another copy")
+	}
+}
+
 func TestInboxMayBecomeEmpty(t *testing.T) {
 	p := newPair(t, "target")
 	p.idle = true

@@ -284,8 +284,15 @@ func (s *sender) numberRound(ctx context.Context) error {
 	if !s.request.Abridged {
 		return nil // after a rollback, the earlier release would not keep the number
 	}
+	m := s.member.Load()
+	if m == nil {
+		return errors.New("the node is stopping")
+	}
 	s.reply.Round = s.request.Round + 1
 	for _, name := range s.standby.Volumes {
+		if _, outdated := m.OutdatedVolumes()[name]; outdated { // a new number could hide that from the managers
+			return fmt.Errorf("volume %s is older than another standby copy", name)
+		}
 		s.reply.Round = max(s.reply.Round, s.cfg.Volumes.StandbyRound(name)+1)
 	}
 	for _, name := range s.standby.Volumes {
