@@ -124,7 +124,10 @@ func backupPlan(ctx context.Context, docker command.Cli, uploads []backup.Upload
 	if err != nil {
 		return plan, err
 	}
-	return backup.NewPlan(time.Now(), v, request), nil
+	plan = backup.NewPlan(time.Now(), v, request)
+	plan.Warnings = append(plan.Warnings, "Until the managers are upgraded, every node can read the cluster's keys in "+
+		"the backup")
+	return plan, nil
 }
 
 func clusterState(ctx context.Context, docker command.Cli) (*store.View, error) {
