@@ -87,19 +87,26 @@ func (m *Manager) askForVote(ctx context.Context) {
 			m.joinGroup(limited)
 		}
 		if err := join.AskToBeVoter(limited, m.client, m.cfg.Node.Managers(), m.cfg.Advertise,
-			m.raft.LastIndex()); err != nil {
+			m.raft.HighestIndex()); err != nil {
 			m.cfg.Logger.Debug("this manager is not a Raft voter yet", "error", err)
 		}
 		cancel()
 		wait.Sleep(ctx, enrolPause)
+		if m.standsBy() {
+			select {
+			case <-ctx.Done():
+			case <-changed:
+			case <-time.After(standbyPause):
+			}
+		}
 	}
 }
 
-// Joined waits until this manager is a Raft voter and its store holds the cluster object.
+// Joined waits until this manager is a Raft voter or the standby manager, and its store holds the cluster object.
 func (m *Manager) Joined(ctx context.Context) error {
 	for {
-		voters, state := m.raft.Changed(), m.store.Changed(api.KindCluster)
-		if m.raft.IsVoter() && m.store.View().Cluster() != nil {
+		voters, state := m.raft.Changed(), m.store.Changed(api.KindCluster, api.KindNode)
+		if m.raft.IsVoter() && m.store.View().Cluster() != nil || m.standsBy() {
 			return nil
 		}
 		select {
@@ -119,6 +126,8 @@ func (m *Manager) Joined(ctx context.Context) error {
 // end the cluster. Any other request returns ErrLastManager instead, and the manager keeps working.
 func (m *Manager) LeaveRaft(ctx context.Context, wasAlone bool) error {
 	resume := m.StopEnrolment()
+	m.handingOver.Store(true)
+	defer m.handingOver.Store(false)
 	var untried map[string]bool
 	for {
 		if len(untried) == 0 {

@@ -91,6 +91,8 @@ type Manager struct {
 	// set while this manager leads and its store holds everything that earlier leaders committed
 	leaderReady atomic.Bool
 	enrolment   enrolment
+	// handingOver is set while this manager leaves the cluster.
+	handingOver atomic.Bool
 	// changing is held while the leader reads and changes Raft's members.
 	changing   sync.Mutex
 	lastKnown  sync.Once    // fills known
@@ -268,6 +270,9 @@ func (m *Manager) lead(ctx context.Context) error {
 	defer cancel()
 	if err := m.raft.Barrier(ctx); err != nil {
 		return m.unlessDeposed(err) // a new leader first applies what its predecessor committed
+	}
+	if err := m.awaitNotReplaced(ctx); err != nil {
+		return err
 	}
 	m.leaderReady.Store(true)
 	defer m.leaderReady.Store(false)

@@ -21,7 +21,7 @@ const memberRetry = 500 * time.Millisecond
 // manager to the node's ManagerStatus. It runs again after each change of nodes or members.
 func (m *Manager) syncMembers(ctx context.Context) error {
 	for {
-		nodes, members := m.store.Changed(api.KindNode), m.raft.Changed()
+		nodes, members := m.store.Changed(api.KindNode, api.KindCluster), m.raft.Changed()
 		var retry <-chan time.Time
 		if err := m.changeMembers(ctx); err != nil && ctx.Err() == nil {
 			m.cfg.Logger.Warn("failed to update the Raft membership", "error", err)
@@ -47,7 +47,11 @@ func (m *Manager) changeMembers(ctx context.Context) error {
 		return nil // there is no cluster yet, so no manager can have been demoted
 	}
 	members := m.raft.Members()
-	if ops := managerStatus(view.Nodes(), members); len(ops) > 0 {
+	listed := members
+	if !allowsStandby(view) {
+		listed = raftnode.Voters(members)
+	}
+	if ops := managerStatus(view.Nodes(), listed); len(ops) > 0 {
 		if err := m.proposeHere(ctx, ops); err != nil {
 			return fmt.Errorf("record the managers' status: %w", err)
 		}
@@ -58,13 +62,13 @@ func (m *Manager) changeMembers(ctx context.Context) error {
 	case next.transferTo != "":
 		return m.raft.TransferLeadership(ctx, next.transferTo)
 	}
-	return nil
+	return m.withdrawVote(ctx, members)
 }
 
-// managerStatus returns the operations that update each node's ManagerStatus to Raft's voters.
+// managerStatus returns the operations that update each node's ManagerStatus to the members.
 func managerStatus(nodes []*api.Node, members []raftnode.Member) (ops []api.Op) {
 	known := map[string]raftnode.Member{}
-	for _, member := range raftnode.Voters(members) {
+	for _, member := range members {
 		known[member.ID] = member
 	}
 	for _, n := range nodes {
@@ -203,6 +207,9 @@ func (m *Manager) AdmitVoter(ctx context.Context, id, addr string, last *uint64)
 	}
 	if last != nil && !known {
 		return m.raft.AddNonvoter(ctx, id, addr)
+	}
+	if last != nil && !member.Voter && id == m.standby() {
+		return m.admitStandby(ctx, member, addr, *last)
 	}
 	if last != nil && !member.Voter && !m.raft.CaughtUp(*last) { // a voter that has moved cannot catch up before
 		return nil

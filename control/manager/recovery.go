@@ -84,11 +84,12 @@ func (m *Manager) askDownWorker(ctx context.Context, round int) {
 	}
 }
 
-// compareGroup ends this manager's work if the manager at addr has removed it, or belongs to a newer group.
-func (m *Manager) compareGroup(ctx context.Context, addr string) {
+// compareGroup ends this manager's work if the manager at addr has removed it, or belongs to a newer group. It
+// reports whether that is the case.
+func (m *Manager) compareGroup(ctx context.Context, addr string) bool {
 	own, err := m.raft.Group()
 	if err != nil {
-		return
+		return false
 	}
 	group, err := m.groupOf(ctx, addr)
 	rejection, rejected := errors.AsType[*rpc.RejectedError](err)
@@ -100,7 +101,10 @@ func (m *Manager) compareGroup(ctx context.Context, addr string) {
 		m.cfg.Logger.Error("another manager has recovered the cluster: this manager discards its state and becomes "+
 			"a worker", "manager", addr)
 		m.cfg.Node.Superseded(addr)
+	default:
+		return false
 	}
+	return true
 }
 
 // joinGroup makes this manager, which has no log yet, a member of the newest group that any reachable manager belongs

@@ -270,6 +270,16 @@ func (n *Node) AddVoter(ctx context.Context, id, addr string) error {
 	})
 }
 
+// DemoteVoter makes a voter a member that only receives the log. Only the leader can do it.
+func (n *Node) DemoteVoter(ctx context.Context, id string) error {
+	if err := n.requireLeader(ctx); err != nil {
+		return err
+	}
+	return n.await(ctx, func() raft.Future {
+		return n.raft.DemoteVoter(raft.ServerID(id), 0, timeout(ctx, changeWait))
+	})
+}
+
 func (n *Node) canAdd(ctx context.Context, id, addr string) error {
 	if err := n.requireLeader(ctx); err != nil || id == n.cfg.ID {
 		return err
@@ -290,6 +300,9 @@ func (n *Node) CaughtUp(last uint64) bool {
 
 // LastIndex returns the index of the newest entry in this member's log, 0 for an empty one.
 func (n *Node) LastIndex() uint64 { return n.raft.LastIndex() }
+
+// HighestIndex is like LastIndex, but includes committed entries that a leader with an older disk has overwritten.
+func (n *Node) HighestIndex() uint64 { return max(n.raft.LastIndex(), n.raft.CommitIndex()) }
 
 // RemoveServer removes a member. Only the leader can do it. Removing a member that is not there is no error. It
 // refuses to remove the last voter, a voter when no majority of the others answers, and the leader itself, which must

@@ -28,6 +28,9 @@ import (
 
 // Node is this manager's member of the Raft group. Its methods may be called from any goroutine until Shutdown.
 type Node struct {
+	// proposing is locked for writing while SkipPast replaces the state, which would drop a concurrent proposal.
+	proposing sync.RWMutex
+
 	cfg       Config
 	raft      *raft.Raft
 	log       *raftstore.Store

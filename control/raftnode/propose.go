@@ -46,6 +46,8 @@ func (n *Node) ProposeAs(ctx context.Context, by store.Author, now time.Time, op
 	}
 	var future raft.ApplyFuture
 	if err := n.await(ctx, func() raft.Future {
+		n.proposing.RLock()
+		defer n.proposing.RUnlock()
 		future = n.raft.Apply(entry, timeout(ctx, enqueueWait))
 		return future
 	}); err != nil {

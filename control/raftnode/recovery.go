@@ -145,6 +145,21 @@ const restoreWait = time.Minute
 
 // Restore replaces the state of the group by a saved one. Only the leader can do it. The list of managers stays.
 func (n *Node) Restore(ctx context.Context, saved *store.View) error {
+	return n.restoreAfter(ctx, saved, saved.Index())
+}
+
+// SkipPast continues the log after the index with a snapshot of the current state, which every other member must
+// install. Only the leader can do it.
+func (n *Node) SkipPast(ctx context.Context, index uint64) error {
+	n.proposing.Lock()
+	defer n.proposing.Unlock()
+	if err := n.Barrier(ctx); err != nil {
+		return err
+	}
+	return n.restoreAfter(ctx, n.cfg.Store.View(), index)
+}
+
+func (n *Node) restoreAfter(ctx context.Context, saved *store.View, index uint64) error {
 	if err := n.requireLeader(ctx); err != nil {
 		return err
 	}
@@ -152,8 +167,7 @@ func (n *Node) Restore(ctx context.Context, saved *store.View) error {
 	if err := saved.Save(&content); err != nil {
 		return err
 	}
-	meta := &raft.SnapshotMeta{
-		Version: raft.SnapshotVersionMax, Index: saved.Index(), Term: 1, Size: int64(content.Len())}
+	meta := &raft.SnapshotMeta{Version: raft.SnapshotVersionMax, Index: index, Term: 1, Size: int64(content.Len())}
 	if err := n.raft.Restore(meta, &content, timeout(ctx, restoreWait)); err != nil {
 		return fmt.Errorf("restore a saved state: %w", err)
 	}

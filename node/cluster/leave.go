@@ -101,11 +101,17 @@ func (n *Node) beginLeave(force bool, managers []raftnode.Member) (*member, erro
 }
 
 // voters returns the managers that count for majorities, nil on a worker. It may wait for managers that do not answer.
+// A standby manager includes itself, because it must not mistake the only voter for itself.
 func (n *Node) voters() []raftnode.Member {
-	if mgr := n.Manager(); mgr != nil {
-		return raftnode.Voters(mgr.Members())
+	mgr := n.Manager()
+	if mgr == nil {
+		return nil
 	}
-	return nil
+	voters := raftnode.Voters(mgr.Members())
+	if len(voters) == 1 && voters[0].ID != mgr.NodeID() {
+		voters = append(voters, raftnode.Member{ID: mgr.NodeID(), Reachable: true})
+	}
+	return voters
 }
 
 // ErrBusy is the error for a request that arrives while the node's membership is changing.

@@ -83,7 +83,7 @@ type topic struct {
 var topics = []topic{
 	balancingTopic, publishTopic, httpTopic, authTopic, allowTopic, jobsTopic, scaleTopic, moveTopic, volumeTopic,
 	secretTopic, updateTopic, containerTopic, socketTopic, remoteTopic, uiTopic, tunnelTopic, projectTopic,
-	backupTopic,
+	backupTopic, managerTopic,
 }
 
 // byName indexes the declarations. suffixed lists the names that can have a suffix.
