@@ -21,15 +21,7 @@ import (
 
 const packagesUsage = "Directory with the packages (default: the output of make release next to netctl)"
 
-func installCommand(docker command.Cli) *cobra.Command {
-	var o provision.InstallOptions
-	var name, packages, snapshot string
-	var keys restoreOptions
-	var join bool
-	cmd := &cobra.Command{
-		Use:   "install [OPTIONS] [USER@]HOST[:PORT]...",
-		Short: "Install Shoal on servers over SSH, and create or extend a cluster",
-		Long: `Install Shoal on servers over SSH, and create or extend a cluster.
+const installHelp = `Install Shoal on servers over SSH, and create or extend a cluster.
 
 The command checks all servers and the ports between them before it changes
 anything. It uses your ssh command and its configuration. The user must be root
@@ -41,9 +33,24 @@ command saves a context, through which netctl and docker reach the cluster.
 A new cluster keeps standby copies of its volumes, and updates them every 15
 minutes. See "netctl volume default-standby".
 
+Of two servers, the second becomes a standby manager, which stores the cluster's
+state but is not required for a quorum. If the other managers are permanently
+lost, --recover makes HOST the only manager, and offers the standby copies of
+their volumes. Make sure that the lost servers are off.
+
 With --tunnel, new workers join through a WireGuard tunnel, so either they or
 the managers can be behind NAT. The other side must accept 2377/tcp and
-7949/udp. In a new cluster, the first HOST becomes the manager.`,
+7949/udp. In a new cluster, the first HOST becomes the manager.`
+
+func installCommand(docker command.Cli) *cobra.Command {
+	var o provision.InstallOptions
+	var name, packages, snapshot string
+	var keys restoreOptions
+	var join, yes bool
+	cmd := &cobra.Command{
+		Use:   "install [OPTIONS] [USER@]HOST[:PORT]...",
+		Short: "Install Shoal on servers over SSH, and create or extend a cluster",
+		Long:  installHelp,
 		Example: `  # Create a cluster with three managers
   netctl install root@192.0.2.1 root@192.0.2.2 root@192.0.2.3
 
@@ -52,6 +59,9 @@ the managers can be behind NAT. The other side must accept 2377/tcp and
 
   # Replace a lost node with a rebuilt server
   netctl install --replace root@192.0.2.1
+
+  # Continue on the second of two servers after the loss of the first
+  netctl install --recover root@192.0.2.2
 
   # Rebuild a lost cluster from a snapshot
   netctl install --restore swarm.gz root@192.0.2.1 root@192.0.2.2 root@192.0.2.3
@@ -65,6 +75,11 @@ the managers can be behind NAT. The other side must accept 2377/tcp and
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			join = join || o.Replace && len(args) == 1 // further hosts can include a manager
 			switch {
+			case o.Recover && (len(args) > 1 || join || o.Replace || o.Tunnel || o.Managers != 0 || snapshot != "" ||
+				len(o.Advertise) > 0):
+				return errors.New("--recover takes one remaining manager, and only the options --name and --yes")
+			case yes && !o.Recover && !o.Replace:
+				return errors.New("--yes requires --recover or --replace")
 			case join && name != "":
 				return errors.New("--join and --replace cannot be combined with --name: use netctl --context NAME")
 			case cmd.Flags().Changed("managers") && o.Managers < 1:
@@ -94,8 +109,8 @@ the managers can be behind NAT. The other side must accept 2377/tcp and
 			if err != nil {
 				return err
 			}
-			if err = finishInstall(cmd.Context(), docker, saved, result, join); err == nil && o.Replace {
-				offerFailovers(cmd.Context(), docker, result.Lost)
+			if err = finishInstall(cmd.Context(), docker, saved, result, join); err == nil && (o.Replace || o.Recover) {
+				err = failOverLost(cmd.Context(), docker, result, join, yes)
 			}
 			if err == nil && input.Trim(snapshot) == fromRestic {
 				fmt.Fprintln(docker.Out(), "To restore the volumes, run `netctl backup restore`.")
@@ -108,12 +123,14 @@ the managers can be behind NAT. The other side must accept 2377/tcp and
 	f.BoolVar(&o.Tunnel, "tunnel", false, "Add the workers as tunnel nodes, which work across NAT")
 	f.BoolVar(&o.Replace, "replace", false,
 		"Take over the role and labels of the lost node with the same name or address")
+	f.BoolVar(&o.Recover, "recover", false, "Make HOST the only manager, after the other managers were lost")
+	f.BoolVarP(&yes, "yes", "y", false, "Fail over the volumes of lost nodes without a prompt")
 	f.StringVar(&snapshot, "restore", "",
 		`Restore the cluster from this snapshot file, or with "restic:" from its off-site backup`)
 	keys.addKeyFlags(f)
 	f.StringVar(&name, "name", "", `Name of the context to save (default "shoal")`)
 	f.IntVar(&o.Managers, "managers", 0,
-		"Total number of managers (default: 3 if the command lists all nodes and at least three, without --tunnel)")
+		"Total number of managers (default: up to 3 if the command lists all nodes, without --tunnel)")
 	f.StringSliceVar(&o.Advertise, "advertise-addr", nil,
 		"Interface or subnet for traffic between nodes, or one address for each HOST (default: the address of SSH)")
 	f.StringVar(&packages, "packages", "", packagesUsage)
@@ -142,6 +159,28 @@ func finishInstall(
 	fmt.Fprintf(docker.Out(), "The cluster is ready. Nodes: %d, managers: %d.\n", result.Nodes, result.Managers)
 	return nil
 }
+
+// failOverLost offers the failovers through the installed manager, because the CLI may have connected to a lost node.
+func failOverLost(ctx context.Context, docker command.Cli, result provision.Installed, join, yes bool) error {
+	if !join && len(result.Lost) > 0 {
+		manager, err := sshClient(docker, managerURL(result.Manager))
+		if err != nil {
+			return err
+		}
+		defer manager.Close()
+		docker = connectedCli{docker, manager}
+	}
+	return offerFailovers(ctx, docker, result.Lost, yes)
+}
+
+// connectedCli is a CLI whose client differs from the current context's.
+type connectedCli struct {
+	command.Cli
+	manager client.APIClient
+}
+
+// Client implements command.Cli.
+func (c connectedCli) Client() client.APIClient { return c.manager }
 
 // testContext connects as later commands will.
 func testContext(ctx context.Context, docker command.Cli, host, clusterID string) error {

@@ -399,16 +399,20 @@ func findStandby(all []api.StandbyStatus, ref string) (none api.StandbyStatus, e
 	return none, err
 }
 
-// offerFailovers proposes a failover for each volume of a replaced node. Its errors do not fail the installation.
-func offerFailovers(ctx context.Context, docker command.Cli, lost []api.VolumeCopy) {
+// offerFailovers proposes a failover for each volume of a lost node. A failover's error fails the installation only
+// with yes, because the user has then requested the failovers.
+func offerFailovers(ctx context.Context, docker command.Cli, lost []api.VolumeCopy, yes bool) (failed error) {
 	for _, c := range lost {
 		// Unlike a host name, the node's ID matches nothing if the current context leads to another cluster.
-		err := failOverVolume(ctx, docker, url.Values{"name": {c.Name}, "from": {c.NodeID}}, false, false)
+		err := failOverVolume(ctx, docker, url.Values{"name": {c.Name}, "from": {c.NodeID}}, false, yes)
 		if errors.Is(err, errNotConfirmed) {
 			fmt.Fprintf(docker.Out(), "to use this copy, run `netctl volume failover --from %s %s`\n",
 				oneLine(c.Hostname), oneLine(c.Name))
+		} else if err != nil && yes {
+			failed = errors.Join(failed, fmt.Errorf("`netctl volume failover %s` failed: %w", oneLine(c.Name), err))
 		} else if err != nil {
 			fmt.Fprintf(docker.Err(), "WARNING: `netctl volume failover %s` failed: %v\n", oneLine(c.Name), err)
 		}
 	}
+	return failed
 }

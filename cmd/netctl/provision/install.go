@@ -33,6 +33,8 @@ type InstallOptions struct {
 	Tunnel bool
 	// Replace makes each new server take the place of the lost node with the same host name or address.
 	Replace bool
+	// Recover makes the only host the only manager of its cluster, whose other managers are lost.
+	Recover bool
 	// Backup, unless it is nil, is restored in place of a new cluster.
 	Backup *Backup
 	// Cluster is a manager of the cluster to join. If it is nil, a manager among the hosts takes its place.
@@ -95,6 +97,10 @@ func Install(ctx context.Context, config Config, o InstallOptions) (result Insta
 	}
 	err = withSession(ctx, config, func(s *session) (err error) {
 		in := &installer{session: s, InstallOptions: o}
+		if o.Recover {
+			result, err = in.recoverCluster(ctx)
+			return err
+		}
 		if err := in.check(ctx); err != nil {
 			return fmt.Errorf("no server was changed:\n%w", err)
 		}
@@ -141,16 +147,19 @@ func (in *installer) check(ctx context.Context) (err error) {
 	if c.upgradeID() != "" && len(in.added) > 0 {
 		in.printf("WARNING: an upgrade is not finished, and a rollback will not include the new nodes")
 	}
+	o := in.InstallOptions
 	if in.Backup != nil {
 		if c.ID != "" && c.ID != in.Backup.ClusterID {
 			return errors.New("a server is already a manager of another cluster than the snapshot's: run netctl " +
 				"swarm leave --force on its servers, or omit --restore")
 		}
-		if c.ID = in.Backup.ClusterID; in.Managers == 0 && !in.Tunnel && len(in.servers) >= defaultManagers {
-			in.Managers = defaultManagers // the snapshot's nodes must not change the default of a repeated run
+		c.ID = in.Backup.ClusterID
+		if o.Managers == 0 && !o.Tunnel && len(in.servers) > 1 {
+			// The snapshot's nodes must not change the default of a repeated run.
+			o.Managers = min(len(in.servers), defaultManagers)
 		}
 	}
-	if in.plan, err = planInstall(in.servers, c, in.InstallOptions); err != nil {
+	if in.plan, err = planInstall(in.servers, c, o); err != nil {
 		return err
 	}
 	if err := in.Accept(c.ID); err != nil {
@@ -255,7 +264,10 @@ func (in *installer) apply(ctx context.Context) (Installed, error) {
 	}
 	var c cluster
 	for _, p := range in.plan { // one at a time, because Raft changes its members one at a time
-		if c, err = in.join(ctx, p); err == nil {
+		if err = in.prepareStandby(ctx, &p); err == nil {
+			c, err = in.join(ctx, p)
+		}
+		if err == nil {
 			err = in.grantAccess(ctx, p, &result)
 		}
 		if err != nil {
@@ -279,6 +291,7 @@ func (in *installer) apply(ctx context.Context) (Installed, error) {
 		}
 	}
 	in.describeStandbys(c)
+	in.describeStandbyManager(c)
 	result.Nodes, result.Managers, result.Lost = len(c.nodes), len(c.managerAddrs()), in.lost
 	return result, nil
 }

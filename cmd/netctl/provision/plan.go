@@ -97,8 +97,8 @@ func newManagers(servers []*server, c cluster, total int, tunnel bool) (int, err
 		}
 	}
 	switch {
-	case total == 0 && !tunnel && listsAll && existing+added >= defaultManagers:
-		total = defaultManagers
+	case total == 0 && !tunnel && listsAll:
+		total = min(existing+added, defaultManagers)
 	case total == 0:
 		total = 1
 	case total < existing || total > existing+added:

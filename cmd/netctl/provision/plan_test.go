@@ -50,7 +50,7 @@ func expectError(t *testing.T, err error, text string) {
 }
 
 func TestRolesAreTheSameAfterEveryInterruption(t *testing.T) {
-	for want, managers := range map[string]int{"M": 0, "Mw": 0, "MMM": 0, "MMMww": 0, "Mww": 1, "MMMMMw": 5} {
+	for want, managers := range map[string]int{"M": 0, "MM": 0, "Mw": 1, "MMM": 0, "MMMww": 0, "Mww": 1, "MMMMMw": 5} {
 		var servers []*server
 		for i := range want {
 			servers = append(servers, host(t, i+1))

@@ -119,9 +119,8 @@ func planReboot(c cluster, names []string, force bool) (ids []string, _ error) {
 		}
 		selected = append(selected, c.nodes[i])
 	}
-	managers := len(slices.DeleteFunc(slices.Clone(c.nodes), func(n swarm.Node) bool { return !isManager(n) }))
 	for _, n := range selected {
-		if isManager(n) && managers < defaultManagers && !force {
+		if isManager(n) && c.countManagers() < defaultManagers && !c.isStandby(n) && !force {
 			return nil, fmt.Errorf("the cluster would have no quorum while the manager %s reboots: use three "+
 				"managers, or add --force", nameOf(n))
 		}
