@@ -119,6 +119,7 @@ func EndBindings(v View, old, next *api.Service) (ops []api.Op) {
 // PlanService binds the slots of a service to the volumes that they use, and stops the tasks whose volumes are released
 // or being moved. The view must show each operation after apply has returned.
 func PlanService(now time.Time, v View, s *api.Service, newID func() string, apply func(...api.Op)) {
+	bindUnknownCopies(v, s, apply)
 	// A service that has just lost its bindings can still have a task on the target of a move.
 	stays := orchestrate.Stays(v, s)
 	if stays || s.Replicas() == 1 {

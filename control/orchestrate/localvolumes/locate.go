@@ -23,6 +23,9 @@ func Locate(v View, t *api.Task) (at scheduler.Location) {
 			return scheduler.Location{Bound: true, Nodes: []string{m.To}, Moving: true}
 		}
 	}
+	if volume := awaitsUnknownCopy(v, s, t); volume != "" {
+		return scheduler.Location{Bound: true, Moving: true, Wait: "a node has a standby copy of volume " + volume}
+	}
 	volumes := orchestrate.BoundVolumes(v, s, t)
 	at.Bound = len(volumes) > 0
 	var located []string
@@ -206,7 +209,10 @@ func replace(v View, volume, nodeID string) string {
 		return fmt.Sprintf("restore the path on a node and run `netctl volume move --no-copy %s NODE`, or %s", args,
 			release)
 	}
-	failover := failoverAdvice(v, volume, nodeID)
+	failover := cmp.Or(failoverAdvice(v, volume, nodeID), foundAdvice(v, volume))
+	if failover != "" && len(unknownCopies(v, volume)) > 0 { // the operator may have intended a new start
+		failover += ", or " + release
+	}
 	if others := unboundCopies(v, volume); len(others) > 0 && !slices.Contains(others, nodeID) {
 		return fmt.Sprintf("use the copy on %s with `netctl volume move --no-copy %s %[1]s`, or %[3]s",
 			Ref(v, volume, others[0]), args, cmp.Or(failover, release))

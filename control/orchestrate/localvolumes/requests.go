@@ -109,7 +109,7 @@ func Release(v View, volume, nodeID string) ([]api.Op, error) {
 				hostname(v, volume, nodeID))
 		}
 	}
-	ops := []api.Op{release(v, volume, nodeID)}
+	ops := append([]api.Op{release(v, volume, nodeID)}, releaseUnknownCopies(v, volume, nodeID)...)
 	if b := bindingOn(v, volume, nodeID); b != nil && len(b.Claims) > 0 {
 		// The tasks would otherwise start on an older copy, which the operator has not selected.
 		for _, other := range unboundCopies(v, volume) {
