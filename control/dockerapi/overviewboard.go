@@ -103,6 +103,9 @@ func (b *board) note(batch store.Batch) {
 			if cluster := b.view.Cluster(); cluster != nil { // for overview.OfSingleServer
 				b.stale[api.KeyOf(cluster)] = true
 			}
+			if o.Spec.Labels[labels.Backup] != "" {
+				maps.Copy(b.stale, b.readNodes)
+			}
 			if old, ok := c.Old.(*api.Service); ok && old.Spec.Labels[api.LabelStack] != o.Spec.Labels[api.LabelStack] {
 				b.moved[api.KeyOf(o)] = true
 			}
@@ -253,6 +256,9 @@ func (b *board) rowsOf(now time.Time, owner api.Key) (rows map[string]any, found
 	switch o := b.view.Object(owner).(type) {
 	case *api.Node:
 		found = overview.OfNode(now, o, b.view.Nodes)
+		if o.ManagerStatus != nil && o.ManagerStatus.Leader {
+			found.Problems, found.ReadsNodes = append(found.Problems, overview.OfLeader(b.view, o)...), true
+		}
 		if b.info.Error != "" && o.ID == b.info.NodeID { // every role sees the rows of a node
 			found.Problems = append(found.Problems, overview.OfManager(now, b.info.Error))
 		}

@@ -84,7 +84,7 @@ func (b *board) markStandby(s *api.VolumeStandby) {
 	if s == nil {
 		return
 	}
-	b.stale[api.KeyOf(s)] = true
+	b.stale[api.KeyOf(s)], b.stale[nodeKey(s.From)] = true, true
 	for _, volume := range s.Volumes {
 		for _, binding := range b.view.Bindings(volume) {
 			for _, c := range binding.Claims {

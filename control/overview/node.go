@@ -49,10 +49,6 @@ func OfNode(now time.Time, n *api.Node, nodes func() []*api.Node) Findings {
 		add("", Problem{Code: problem.ManagerUnreachable, Since: n.UpdatedAt,
 			Reason: "the leader gets no response from " + m.Addr}, problem.Args{})
 	}
-	if f.leadsTwoManagers(n, nodes) {
-		add("/two", Problem{Code: problem.TwoManagers, Reason: "both of its two managers are required for a quorum"},
-			problem.Args{})
-	}
 	for _, c := range problem.ConditionsOf(n) {
 		if c.Code == problem.PortWithoutAddress { // see serviceCheck.unpublished
 			continue
@@ -69,21 +65,6 @@ func OfNode(now time.Time, n *api.Node, nodes func() []*api.Node) Findings {
 	}
 	ofContainers(n, add)
 	return f
-}
-
-// leadsTwoManagers selects the leader, so that the notice appears once.
-func (f *Findings) leadsTwoManagers(n *api.Node, nodes func() []*api.Node) bool {
-	if n.ManagerStatus == nil || !n.ManagerStatus.Leader || nodes == nil {
-		return false
-	}
-	f.ReadsNodes = true
-	managers := 0
-	for _, other := range nodes() {
-		if other.Spec.Role == swarm.NodeRoleManager {
-			managers++
-		}
-	}
-	return managers == 2
 }
 
 func (f *Findings) down(n *api.Node, nodes func() []*api.Node) Problem {

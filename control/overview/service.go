@@ -61,6 +61,7 @@ func OfService(now time.Time, v View, s *api.Service, tasks []*api.Task) Finding
 	c.cutOff()
 	c.volumes()
 	c.awaitingMember()
+	c.colocatedMembers()
 	c.waitingUpdate()
 	c.overdueRun()
 	c.notStopping()

@@ -289,6 +289,7 @@ func (d *Daemon) Run(ctx context.Context) error {
 	following.Go(func() { d.cluster.Supervise(ctx) })
 	following.Go(func() { d.saveEvents(ctx) })
 	following.Go(func() { d.collectImages(ctx) })
+	following.Go(func() { d.reportFailedThaws(ctx) })
 	following.Go(func() { d.serveMetrics(ctx) })
 	if d.host.ownKernel() {
 		following.Go(func() { d.disks.Run(ctx) })

@@ -101,7 +101,7 @@ func New(cfg Config, host Host) *Daemon {
 		NodeID: d.nodeID, LastState: d.shownStore, LiveState: d.knownStore, ReportRemoteAccess: d.reportRemoteAccess,
 	})
 	d.images = images.New(images.Config{
-		Runtime: host.Runtime, Cluster: d.imageCluster, Logger: cfg.Logger,
+		Runtime: host.Runtime, Cluster: d.imageCluster, Logger: cfg.Logger, Changed: d.requestReport,
 		Member: func() bool { return d.Info().LocalNodeState != swarm.LocalNodeStateInactive },
 	})
 	d.host.Runtime = d.images

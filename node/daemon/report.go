@@ -69,7 +69,7 @@ func (d *Daemon) currentCapabilities() api.Capabilities {
 	if count, _ := netview.RecentRepairs(repairs, time.Now()); count > 0 {
 		can.Conditions = append(can.Conditions, r.syncer.RepairCondition())
 	}
-	can.Conditions = append(can.Conditions, r.syncer.DeniedConditions()...)
+	can.Conditions = slices.Concat(can.Conditions, r.syncer.DeniedConditions(), d.images.Conditions())
 	return can
 }
 

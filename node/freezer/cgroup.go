@@ -69,3 +69,12 @@ func (g group) thawed() (bool, error) {
 	state, err := os.ReadFile(string(g))
 	return string(state) == "THAWED\n" || string(state) == "0\n", ignoreGone(err)
 }
+
+// mayBeFrozen reports whether the cgroup exists, and is not known to be thawed.
+func (g group) mayBeFrozen() bool {
+	if _, err := os.Stat(string(g)); err != nil {
+		return ignoreGone(err) != nil
+	}
+	thawed, err := g.thawed()
+	return err != nil || !thawed
+}

@@ -30,6 +30,8 @@ const (
 	watchdogGrace = 10 * time.Second
 	// recordSuffix ends the name of a file that lists the cgroups of a pause. The file exists until they are thawed.
 	recordSuffix = ".frozen"
+	// failedSuffix replaces recordSuffix after a failed thaw.
+	failedSuffix = ".failed" + recordSuffix
 )
 
 // Containers is the container runtime.
@@ -162,7 +164,34 @@ func thawRecord(path string) error {
 	if err != nil {
 		return ignoreGone(err)
 	}
-	return thaw(groups, path)
+	if err = thaw(groups, path); err != nil && !strings.HasSuffix(path, failedSuffix) {
+		return errors.Join(err, os.Rename(path, strings.TrimSuffix(path, recordSuffix)+failedSuffix))
+	}
+	return err
+}
+
+// Stuck returns the cgroups that are still frozen after a failed thaw, also after that of an earlier daemon. It does
+// not thaw them, because a user may have paused a container since.
+func (f *Freezer) Stuck() (cgroups []string, _ error) {
+	entries, err := os.ReadDir(f.dir)
+	err = ignoreGone(err)
+	for _, entry := range entries {
+		if !strings.HasSuffix(entry.Name(), failedSuffix) {
+			continue
+		}
+		record, before := filepath.Join(f.dir, entry.Name()), len(cgroups)
+		groups, recordErr := readRecord(record)
+		for _, g := range groups {
+			if g.mayBeFrozen() {
+				cgroups = append(cgroups, filepath.Base(filepath.Dir(string(g))))
+			}
+		}
+		if recordErr == nil && len(cgroups) == before {
+			recordErr = os.Remove(record)
+		}
+		err = errors.Join(err, ignoreGone(recordErr))
+	}
+	return cgroups, err
 }
 
 // thaw thaws the groups, and then removes their record.

@@ -16,6 +16,7 @@ import (
 	"log/slog"
 	"net/url"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -52,7 +53,9 @@ type Config struct {
 	Cluster func() Cluster
 	// Member reports whether the node belongs to a cluster, also while it cannot speak to it.
 	Member func() bool
-	Logger *slog.Logger
+	// Changed is called when the result of Conditions may have changed. It may be nil.
+	Changed func()
+	Logger  *slog.Logger
 }
 
 // Exchange is the node's runtime, which also gets images from other nodes, and gives them images.
@@ -67,6 +70,10 @@ type Exchange struct {
 	resolveErrors resolveErrors
 	// transfers has a slot for every part of an image that is being sent.
 	transfers chan struct{}
+	// singleCopy is the name of a built image that no other node has accepted, or nil.
+	singleCopy atomic.Pointer[string]
+	// replicaFailed is set when the copy of a new build has failed.
+	replicaFailed atomic.Bool
 }
 
 // New returns an Exchange.

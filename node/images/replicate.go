@@ -14,6 +14,7 @@ import (
 	"github.com/distribution/reference"
 
 	"shoal/control/api"
+	"shoal/control/api/problem"
 	"shoal/control/dockerapi/wire"
 	"shoal/internal/wait"
 	"shoal/node/runtime"
@@ -22,8 +23,9 @@ import (
 // replicaTries bounds the nodes that are asked to keep a copy of one image.
 const replicaTries = 3
 
-// replicaInterval is how often a node verifies that its built images have a second copy.
-const replicaInterval = 10 * time.Minute
+// replicaInterval is how often a node verifies that its built images have a second copy. replicaRetry applies
+// after a failure.
+const replicaInterval, replicaRetry = 10 * time.Minute, time.Minute
 
 // ServeReplicate copies an image that a deployment has built on this node to a second node.
 func (e *Exchange) ServeReplicate(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
@@ -39,6 +41,7 @@ func (e *Exchange) ServeReplicate(w http.ResponseWriter, r *http.Request, _ map[
 	result := api.ReplicatedImage{Digest: image.Digest}
 	if result.Hostname, err = e.replicate(r.Context(), image); err != nil {
 		result.Error = err.Error()
+		e.replicaFailed.Store(true)
 	}
 	return wire.WriteJSON(w, http.StatusOK, result)
 }
@@ -103,7 +106,11 @@ func (e *Exchange) serveKeep(w http.ResponseWriter, r *http.Request, _ map[strin
 }
 
 func (e *Exchange) keepReplicas(ctx context.Context) {
-	for wait.Sleep(ctx, replicaInterval) == nil {
+	for checked := time.Now(); wait.Sleep(ctx, replicaRetry) == nil; {
+		if !e.replicaFailed.Swap(false) && e.singleCopy.Load() == nil && time.Since(checked) < replicaInterval {
+			continue
+		}
+		checked = time.Now()
 		if err := e.restoreReplicas(ctx); err != nil && ctx.Err() == nil {
 			e.cfg.Logger.Warn("failed to keep a second copy of a built image", "error", err)
 		}
@@ -112,6 +119,12 @@ func (e *Exchange) keepReplicas(ctx context.Context) {
 
 // restoreReplicas replaces the second copies of built images that were lost with their node.
 func (e *Exchange) restoreReplicas(ctx context.Context) error {
+	var single *string
+	defer func() {
+		if old := e.singleCopy.Swap(single); (old != nil || single != nil) && e.cfg.Changed != nil {
+			e.cfg.Changed()
+		}
+	}()
 	all, err := e.Images(ctx)
 	all = slices.DeleteFunc(all, func(i runtime.Image) bool { return !api.IsProjectImage(i.Name) })
 	if err != nil || len(all) == 0 || e.cfg.Cluster() == nil {
@@ -122,7 +135,20 @@ func (e *Exchange) restoreReplicas(ctx context.Context) error {
 		if needed[image.ID] {
 			_, err := e.replicate(ctx, image)
 			failed = cmp.Or(failed, err)
+			if err != nil && (single == nil || image.Name < *single) {
+				single = &image.Name
+			}
 		}
 	}
 	return failed
+}
+
+// Conditions reports a built image that a service needs, and that the other nodes have failed to copy. The message
+// omits the error, because each new text is an entry in the Raft log.
+func (e *Exchange) Conditions() []api.Condition {
+	name := e.singleCopy.Load()
+	if name == nil {
+		return nil
+	}
+	return problem.Conditions(problem.ImageSingleCopy, "no other node has accepted a copy of "+*name)
 }

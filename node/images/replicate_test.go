@@ -1,6 +1,7 @@
 package images
 
 import (
+	"strings"
 	"testing"
 
 	"shoal/control/api"
@@ -30,6 +31,15 @@ func TestLostReplicaIsRestored(t *testing.T) {
 	}
 	if builder.restoreReplicas(t.Context()) == nil {
 		t.Error("no error although all other nodes are unreachable")
+	}
+	if got := builder.Conditions(); len(got) != 1 || !strings.HasSuffix(got[0].Message, built+":2") {
+		t.Errorf("the conditions without a second copy are %v", got)
+	}
+	c.nodes[1].mu.Lock()
+	c.nodes[1].down = false
+	c.nodes[1].mu.Unlock()
+	if err := builder.restoreReplicas(t.Context()); err != nil || len(builder.Conditions()) > 0 {
+		t.Errorf("the conditions with a second copy are %v: %v", builder.Conditions(), err)
 	}
 }
 

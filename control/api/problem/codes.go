@@ -44,8 +44,8 @@ const (
 var (
 	NoLeader = define("no-leader", KindManagers, Error, "The swarm has no leader",
 		"Tasks keep running, but failed tasks are not replaced and changes are not possible. Bring more than half of "+
-			"the managers back online. If they are permanently lost, run docker swarm init --force-new-cluster on a "+
-			"remaining manager.")
+			"the managers back online. If they are permanently lost, run netctl install --recover USER@HOST for a "+
+			"remaining manager, or docker swarm init --force-new-cluster on that manager.")
 	ManagerReadOnly = define("manager-read-only", KindManagers, Error,
 		"This manager cannot store changes and is showing the last known state", repairDisk)
 	ManagerExcluded = define("manager-excluded", KindManagers, Error, "This manager cannot participate in the swarm",
@@ -53,7 +53,7 @@ var (
 	ManagerUnreachable = define("manager-unreachable", KindManagers, Error, "Manager {node} is unreachable",
 		"Check that shoald is running on that node and that the other managers can reach that port. "+needsQuorum)
 	TwoManagers = define("two-managers", KindManagers, Notice, "The swarm tolerates no failure of a manager",
-		"Promote a third node with docker node promote NODE, or demote one of the two managers.")
+		"Promote a third node with docker node promote NODE, or run netctl swarm standby-manager on.")
 	RotationWaiting = define("rotation-waiting", KindManagers, Notice, "The rotation of the {keys} is waiting",
 		"Check shoald on those nodes. Remove a node that is permanently lost with docker node rm --force.")
 	UpgradePending = define("upgrade-pending", KindUpgrade, Notice, "An upgrade is not finished",
@@ -356,7 +356,8 @@ var (
 			"default-standby off.")
 	StandbyStopped = define("standby-stopped", KindVolume, Notice,
 		"Node {node} keeps a standby copy of {volume} that is no longer updated",
-		"If you do not need its data, run netctl volume rm --standby {volume}.")
+		"To start the volume's tasks with this copy, run netctl volume failover --standby {standby} {volume}. If you "+
+			"do not need its data, run netctl volume rm --standby {volume}.")
 )
 
 // Problems of tasks that wait.
