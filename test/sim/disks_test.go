@@ -19,8 +19,12 @@ import (
 
 var diskCount = flag.Int("edits.disks", 0, "number of generated sequences with old, cloned and full disks")
 
-// diskSteps are the sequences that run by default.
-const diskSteps = "save-image:1,rounds:1,clone-worker:1"
+// diskSteps are the sequences that run by default. The seed 130 selects the worker that stores the volumes.
+const diskSteps = `
+	save-image:130,rounds:1,restore-image:130,rounds:1,follow-status:1,rounds:1
+	fill-inbox:1,rounds:1,empty-inbox:1,rounds:1,empty-data:1,rounds:1
+	grow:509,rounds:1,fill-disk:274,free-disk:1,rounds:1
+	save-image:130,rounds:1,clone-slow:130,clone-manager:1`
 
 // TestDisksKeepTheNewestData runs the disk steps of test/soak/edits on fake nodes with real disks.
 func TestDisksKeepTheNewestData(t *testing.T) {

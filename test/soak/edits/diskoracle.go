@@ -409,12 +409,13 @@ func (d *diskRun) listedOn(ctx context.Context, host int) (all, stopped int64, e
 	return all, stopped, err
 }
 
-// lacksSpace reports whether a current copy would leave less than a tenth of the target's disk.
+// lacksSpace reports whether a current copy would leave less than a tenth of the target's disk. A round also saves
+// the last changes on the source's disk, of which it must leave a twentieth free.
 func (d *diskRun) lacksSpace(ctx context.Context) (bool, error) {
 	_, stopped, err := d.listedOn(ctx, d.target())
-	u := d.usage(d.target())
+	u, source := d.usage(d.target()), d.usage(d.source)
 	reusable := max(0, u.copies-stopped*d.copyCost())
-	return u.free+reusable-d.copyCost() < u.capacity/10, err
+	return u.free+reusable-d.copyCost() < u.capacity/10 || source.free < source.capacity/20, err
 }
 
 func (d *diskRun) copiesAreCheap(ctx context.Context) error {
