@@ -91,8 +91,8 @@ func (n *Node) IsVoter() bool {
 	})
 }
 
-// IsAlone reports whether the newest list of managers contains only this member.
-func (n *Node) IsAlone() bool { return n.IsVoter() && len(n.servers()) == 1 }
+// IsAlone reports whether this member is the only voter, and so can lead without the log of any other manager.
+func (n *Node) IsAlone() bool { return n.IsVoter() && n.Stats().Voters == 1 }
 
 // HasMoved reports whether the newest list of managers has this member at an address other than its current one.
 func (n *Node) HasMoved() bool {
