@@ -165,7 +165,7 @@ func thawRecord(path string) error {
 		return ignoreGone(err)
 	}
 	if err = thaw(groups, path); err != nil && !strings.HasSuffix(path, failedSuffix) {
-		return errors.Join(err, os.Rename(path, strings.TrimSuffix(path, recordSuffix)+failedSuffix))
+		return errors.Join(err, durable.Rename(path, strings.TrimSuffix(path, recordSuffix)+failedSuffix))
 	}
 	return err
 }
