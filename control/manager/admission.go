@@ -94,11 +94,13 @@ func (m *Manager) probeOriginal(ctx context.Context, id string, machine api.Mach
 	return m.rejectCopy(n, machine.Host, n.Status.Addr)
 }
 
-// checkVoterAddress keeps a copy from taking over the vote of its original. A manager may change its address in Raft
-// only after the dispatcher has admitted it there.
+// checkVoterAddress keeps a copy from taking over the vote of its original. While a manager responds to Raft, it may
+// change its address only after the dispatcher has admitted it there. Otherwise the quorum may depend on the change.
 func (m *Manager) checkVoterAddress(ctx context.Context, id, host string) error {
 	if n := m.hasMoved(id, host); n != nil && n.ProtocolVersion() >= api.DiskVersion {
-		return api.Errorf(api.Unavailable, "node %s has not reported its new address yet", n.Description.Hostname)
+		if member, _ := m.member(id); member.Reachable {
+			return api.Errorf(api.Unavailable, "node %s has not reported its new address yet", n.Description.Hostname)
+		}
 	}
 	return m.probeOriginal(ctx, id, api.Machine{Host: host})
 }
