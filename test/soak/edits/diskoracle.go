@@ -18,7 +18,6 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/container"
-	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
 	"shoal/control/api/routes"
@@ -435,6 +434,7 @@ func (d *diskRun) copiesAreCheap(ctx context.Context) error {
 }
 
 // judgeFullDisk accepts a full disk only if the copies contain the last instance of a record, and status names them.
+// The current copy of a running application must give way in any case.
 func (d *diskRun) judgeFullDisk(ctx context.Context, host int) error {
 	outside := map[int]bool{}
 	for path, records := range d.databases(0, 1, 2) {
@@ -442,54 +442,16 @@ func (d *diskRun) judgeFullDisk(ctx context.Context, host int) error {
 			maps.Copy(outside, records)
 		}
 	}
-	if len(d.missingFrom(outside)) > 0 && d.newProblems(ctx) != "" {
+	copies, err := d.copies(ctx)
+	if err != nil {
+		return err
+	}
+	dispensable := d.task != nil && slices.ContainsFunc(copies, func(s api.StandbyStatus) bool {
+		return s.To == d.Hosts[host].Name && s.Stopped == "" && !s.Time.IsZero()
+	})
+	if !dispensable && len(d.missingFrom(outside)) > 0 && d.newProblems(ctx) != "" {
 		d.search.count("full disks with the last copy of a record")
 		return nil
 	}
 	return d.describe(ctx, "a write keeps failing for lack of space that copies use", "on", d.Hosts[host].Name)
-}
-
-const displaced = "a clone displaces its original"
-
-// swarmError returns why a host is no longer an active node, or "".
-func swarmError(ctx context.Context, h lab.Host) string {
-	var info struct{ Swarm swarm.Info }
-	if h.Call(ctx, http.MethodGet, "/info", nil, &info) != nil ||
-		info.Swarm.LocalNodeState != swarm.LocalNodeStateError {
-		return ""
-	}
-	return h.Name + ": " + info.Swarm.Error
-}
-
-// watchOriginals returns a check that all hosts are still nodes, and that the same container still runs.
-func (d *diskRun) watchOriginals(ctx context.Context) (unchanged func() error, err error) {
-	if err := d.findTask(ctx); err != nil || d.task == nil {
-		return nil, errors.Join(err, errors.New("the application does not run"))
-	}
-	id := d.task.id
-	return func() error {
-		for _, h := range d.Hosts {
-			if reason := swarmError(ctx, h); reason != "" {
-				return &fault{kind: displaced, detail: reason}
-			}
-		}
-		if err := d.findTask(ctx); err != nil || d.task != nil && d.task.id == id {
-			return err
-		}
-		return &fault{kind: displaced, detail: "the application's container has stopped"}
-	}, nil
-}
-
-// reachesNodes returns an error unless each node is ready at the address of its host, and responds to the manager.
-func (d *diskRun) reachesNodes(ctx context.Context) error {
-	for _, h := range d.Hosts {
-		var n swarm.Node
-		if err := d.get(ctx, "/nodes/"+h.Name, &n); err != nil {
-			return err
-		}
-		if n.Status.State != swarm.NodeStateReady || n.Status.Addr != h.Address.String() {
-			return fmt.Errorf("node %s has the status %+v: %s", h.Name, n.Status, swarmError(ctx, h))
-		}
-	}
-	return d.queryNodes(ctx)
 }

@@ -214,68 +214,6 @@ func (d *diskRun) followStatus(ctx context.Context) error {
 	return d.newestIsServed(ctx)
 }
 
-const (
-	slowLink = 400 * time.Millisecond
-	// cloneTime is how long a clone may try to displace its original, unless it gives up earlier.
-	cloneTime = 8 * time.Second
-)
-
-// clone starts an image of a host beside the host. A manager's image lacks the last deployment, and the real manager's
-// daemon stops before or after the clone starts, so that the workers look for a manager.
-func (d *diskRun) clone(ctx context.Context, host int, delay time.Duration) (err error) {
-	if d.task == nil {
-		return nil
-	}
-	if d.images[host] == nil {
-		err = d.saveImage(ctx, host)
-	}
-	if host == 0 {
-		err = errors.Join(err, d.deploy(ctx))
-	}
-	if err := errors.Join(err, d.Machines.SetDelay(ctx, host, delay)); err != nil {
-		return err
-	}
-	unchanged, err := d.watchOriginals(ctx)
-	if err != nil {
-		return err
-	}
-	stopManager := func() error { return d.Machines.StopDaemon(ctx, 0) }
-	if host == 0 && d.random.IntN(2) == 0 {
-		d.logf("  the manager's daemon stops first")
-		if err := d.Machines.StopDaemon(ctx, 0); err != nil {
-			return err
-		}
-		stopManager = func() error { return nil }
-	}
-	d.search.count("clones")
-	err = d.Machines.WithClone(ctx, host, pick(d.random, d.images[host]...).file, func(clone lab.Host) error {
-		if host == 0 {
-			if err := errors.Join(stopManager(), during(ctx, clone, unchanged), d.Start(ctx, 0)); err != nil {
-				return err
-			}
-		}
-		if err := during(ctx, clone, unchanged); err != nil {
-			return err
-		}
-		if err := await(ctx, func() error { return d.reachesNodes(ctx) }); err != nil {
-			return &fault{kind: displaced, detail: err.Error()}
-		}
-		return unchanged()
-	})
-	return errors.Join(err, d.Machines.SetDelay(ctx, host, 0))
-}
-
-// during repeats a check for cloneTime, or until the clone reports that it has stopped.
-func during(ctx context.Context, clone lab.Host, check func() error) error {
-	for end := time.Now().Add(cloneTime); time.Now().Before(end); time.Sleep(250 * time.Millisecond) {
-		stopped := swarmError(ctx, clone) != ""
-		if err := check(); err != nil || stopped {
-			return err
-		}
-	}
-	return nil
-}
-
 // grow adds files that never change. It stops before the application and a local copy could fill the disk.
 func (d *diskRun) grow(dir string, percent int) error {
 	if d.task == nil {
