@@ -304,7 +304,7 @@ func (in *installer) describeStandbys(c cluster) {
 	}
 	in.printf("The volumes of services with one replica get a standby copy every %s, which pauses their tasks "+
 		"briefly.", value)
-	in.printf("A copy uses up to twice the volume's space. To turn this off, run netctl volume default-standby off.")
+	in.printf("A copy uses about the volume's space. To turn this off, run netctl volume default-standby off.")
 	if len(c.nodes) == 1 {
 		in.printf("WARNING: the copies are lost with this server until you add another server or off-site backups")
 	}

@@ -3,6 +3,7 @@
 package standbyfaults
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/http"
@@ -40,10 +41,11 @@ func newCluster(t *testing.T) *cluster {
 	image := filepath.Join(labtest.Cache(t), "stacks", "bank.tar")
 	_, err := os.Stat(image)
 	need.Feature(t, "bank-image", err)
-	need.Feature(t, "ext4", lab.HaveDisk("ext4"))
+	disk := cmp.Or(os.Getenv("SHOAL_VOLUME_DISK"), "ext4")
+	need.Feature(t, disk, lab.HaveDisk(disk))
 	c := &cluster{T: t, journals: t.TempDir(), limit: labtest.Within(2 * time.Second)}
 	c.lab = labtest.Up(t, lab.Config{
-		Hosts: 3, Disk: "ext4", Dir: "/run/shoal-standby-faults", Prefix: "sbf", Subnet: "10.97.86.0/24",
+		Hosts: 3, Disk: disk, Dir: "/run/shoal-standby-faults", Prefix: "sbf", Subnet: "10.97.86.0/24",
 		Images: []string{image},
 	})
 	hosts := c.lab.Hosts()
