@@ -16,7 +16,7 @@ const (
 	activeAfter = 10 * time.Second
 	// activeFor is how long a removed node counts as active after its last call.
 	activeFor = 30 * time.Second
-	// cloneShownFor is how long a clone is reported. It calls only once.
+	// cloneShownFor is how long a clone or an older state is reported. Each is noticed only once.
 	cloneShownFor = time.Hour
 	// maxRejected limits the machines that a manager reports.
 	maxRejected = 8
@@ -55,7 +55,7 @@ func (r *rejectedMachines) note(now time.Time, c api.Condition) {
 
 func (r *rejectedMachines) expire(now time.Time) {
 	maps.DeleteFunc(r.calls, func(_ string, c rejectedCalls) bool {
-		if c.Code == problem.NodeCloned {
+		if c.Code == problem.NodeCloned || c.Code == problem.OlderState {
 			return now.Sub(c.last) > cloneShownFor
 		}
 		return now.Sub(c.last) > activeFor

@@ -7,6 +7,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/api/problem"
 	"shoal/control/raftnode"
 	"shoal/control/store"
 	"shoal/internal/wait"
@@ -72,6 +73,8 @@ func (m *Manager) admitStandby(ctx context.Context, member raftnode.Member, addr
 	// The only voter is elected even with an older disk. The standby would then skip the indexes that it has applied.
 	m.cfg.Logger.Warn("this manager's state is older than the standby manager's, and replaces it: the standby's "+
 		"automatic snapshots may contain the later changes", "standby", m.hostname(member.ID))
+	m.rejected.note(time.Now(), api.Condition{Code: problem.OlderState, Object: member.ID,
+		Message: "the standby manager " + m.hostname(member.ID) + " had later changes"})
 	return m.raft.SkipPast(ctx, last)
 }
 

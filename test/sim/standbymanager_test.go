@@ -14,6 +14,7 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/control/api/problem"
 	"shoal/test/framework/lab"
 )
 
@@ -144,6 +145,13 @@ func TestStandbyManagerFollowsAnOlderLeader(t *testing.T) {
 	leader.PowerCut()
 	must(t, errors.Join(leader.wipeDisk(t.Context()), os.Rename(image, leader.stateDir()), leader.Start()))
 	awaitSwarmLabel(t, s, standby, "written", "")
+	must(t, s.until(t.Context(), "the older state is not reported", func() bool {
+		return slices.ContainsFunc(managerView(leader).Nodes(), func(n *api.Node) bool {
+			return slices.ContainsFunc(problem.ConditionsOf(n), func(c api.Condition) bool {
+				return c.Code == problem.OlderState
+			})
+		})
+	}))
 	setSwarmLabel(t, s, leader, "written", "again")
 	awaitSwarmLabel(t, s, standby, "written", "again")
 	must(t, s.op.CreateService(t.Context(), s.spec("later", 2)))

@@ -11,6 +11,9 @@ var (
 	MachineDisplaced = define("machine-displaced", KindNode, Error, "Node {node} runs on a copy of its machine",
 		"The original machine has stopped its tasks, and both machines keep their volumes. Run netctl node claim on "+
 			"the machine whose data you want to use.")
+	OlderState = define("older-state", KindNode, Error, "Manager {node} has returned the cluster to an older state",
+		"Its disk was restored. To recover the later changes, run netctl snapshot ls on the standby manager, and "+
+			"restore one of its snapshots. This error ends after an hour.")
 	OutdatedManager = define("outdated-manager", KindNode, Error, "Node {node} reports an older copy of the manager",
 		"Shut down the copy. If the original manager is permanently lost, run docker swarm init --force-new-cluster "+
 			"on the copy. The nodes then follow its older state.")
