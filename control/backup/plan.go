@@ -29,7 +29,8 @@ type Plan struct {
 	Unsupported string
 	// Job is the value of the job's label labels.Backup, or empty without a job.
 	Job string
-	// Settling is set while a restored cluster has not declared its lost nodes down. NodesDown is set if a node is down.
+	// Settling is set while a restored cluster has not declared its lost nodes down.
+	// NodesDown is set if a node is down.
 	Settling, NodesDown bool
 	// Copies contains a volume of each group that needs a round before an upload.
 	Copies []NodeVolume

@@ -50,7 +50,8 @@ func (s *reconciler) wakeVolumeStandbys(c store.Change) {
 		before, _ := c.Old.(*api.Node)
 		if volumesChanged(c) || !sameForOrchestrators(before, o) ||
 			!slices.EqualFunc(before.Standbys, o.Standbys, func(a, b api.StandbyReport) bool {
-				return a.ID == b.ID && a.Failure == b.Failure && a.Round == b.Round && a.Time.IsZero() == b.Time.IsZero()
+				return a.ID == b.ID && a.Failure == b.Failure && a.Round == b.Round &&
+					a.Time.IsZero() == b.Time.IsZero()
 			}) {
 			s.queue.add(allStandbys)
 		}

@@ -5,7 +5,7 @@
 //
 //	cluster-id                the ID of the cluster
 //	cluster                   a snapshot of the cluster's state, on managers
-//	prune                     exists on the manager that maintains the repository, and lists the nodes that run the job
+//	prune                     exists on the manager that maintains the repository, and lists the job's nodes
 //	incomplete                the volumes whose current data is not uploaded, if any
 //	signals/copies-read       created by the task, so that rounds continue during the rest of its work
 //	volumes/ID/NAME/_data     a volume of the standby copy ID, or a live volume if ID starts with "live-"

@@ -100,7 +100,8 @@ func TestOlderSourceKeepsTheCopy(t *testing.T) {
 		t.Errorf("%+v follows %+v", tuesday, monday)
 	}
 	p.must(os.WriteFile(record, image, 0o600), p.write("data", "file", "first"))
-	restored, err := volume.Open(volume.Config{Dir: p.sourceDir, Kernel: &volume.Machine{}, Logger: p.source.cfg.Logger})
+	logger := p.source.cfg.Logger
+	restored, err := volume.Open(volume.Config{Dir: p.sourceDir, Kernel: &volume.Machine{}, Logger: logger})
 	p.must(err)
 	p.source.cfg.Volumes = restored
 	for range 3 { // a failed round must not raise the source's number

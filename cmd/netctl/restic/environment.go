@@ -85,7 +85,7 @@ func repository() (location, backend string, _ error) {
 		}
 	}
 	return "", "", errors.New("the repository is not configured: set RESTIC_REPOSITORY to an absolute path, or to a " +
-		"location that starts with sftp:, rest:, s3:, azure:, b2:, gs:, swift: or rclone:")
+		"location that starts with sftp:, rest:, s3:, azure:, b2:, gs:, swift: or rclone: (see restic's manual)")
 }
 
 // Password returns the user's password from the same variable as restic.

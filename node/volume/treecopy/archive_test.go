@@ -100,7 +100,8 @@ func TestFailedExportCannotBeImported(t *testing.T) {
 	source := t.TempDir()
 	must(t, writeAt(filepath.Join(source, "a"), noise(1, 2*bufferBytes), 0))
 	var archive bytes.Buffer
-	if err := Export(t.Context(), &archive, source, "", func() error { return os.ErrExist }); !errors.Is(err, os.ErrExist) {
+	reject := func() error { return os.ErrExist }
+	if err := Export(t.Context(), &archive, source, "", reject); !errors.Is(err, os.ErrExist) {
 		t.Fatal(err)
 	}
 	if err := importAll(t, &archive, t.TempDir()); !errors.Is(err, errTruncated) {
