@@ -13,6 +13,10 @@ import (
 
 // failOverVolume starts a move that activates a standby copy, or returns the same move if it is still undecided.
 func (a *API) failOverVolume(w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+	if a.cfg.Lifecycle.Info().Error == api.TextNoLeader { // the last known state may show the lost node as up
+		return api.Errorf(api.Unavailable, "a failover requires a leader: start the managers that are down, or run "+
+			"`netctl install --recover USER@HOST` for a remaining manager if they are permanently lost")
+	}
 	q, id := r.URL.Query(), api.NewID()
 	var status api.VolumeMoveStatus
 	err := a.change(r.Context(), func(v *store.View) (ops []api.Op, _ error) {

@@ -25,8 +25,10 @@ const BackupKeyPath = "/run/secrets/cluster-key"
 // backupFailures describes the exit codes of the backup job's script.
 var backupFailures = map[int]string{
 	20: "restic cannot access the repository: if its credentials have changed, run netctl backup schedule again",
-	21: "the backup was uploaded, but some of its data is old or missing",
-	22: "restic check has found errors in the repository, so backups may not be restorable",
+	21: "the backup lacks the current data of some volumes: netctl service logs shoal-backup lists them",
+	22: "restic check has found errors in the repository, so backups may not be restorable: run restic check " +
+		"on your computer, and follow its advice",
+	23: "the repository is full: raise its limit, or remove backups with restic forget --prune",
 }
 
 // BackupKey returns the ID of the secret at BackupKeyPath, or "" for a job of release 6.

@@ -69,7 +69,7 @@ func OfStandby(now time.Time, v View, s *api.VolumeStandby) Findings {
 		return f // the waiting service reports the copy
 	}
 	args := problem.Args{"volume": volume, "copy": localvolumes.CopyArgs(v, volume, s.From), "standby": s.ID,
-		"node": status.To, "target": status.To, "service": "the job"}
+		"node": status.To, "target": status.To, "service": "the job", "volumes": strings.Join(s.Volumes, ", ")}
 	if p.Code == problem.StandbySpace && to.StandbyReport(s.ID).Failure == api.StandbyNoSourceSpace {
 		args["target"] = status.From
 	}

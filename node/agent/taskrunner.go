@@ -18,6 +18,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/control/api/problem"
 	"shoal/internal/durable"
 	"shoal/internal/wait"
@@ -243,7 +244,9 @@ func (w *taskRunner) exited(ctx context.Context, t *api.Task) {
 		w.leaveNetworks()
 	}
 	w.a.applied.taskCleanedUp(w.id)
-	if !t.ShouldRun() && !w.local.Retired && !w.isStandalone() {
+	// A finished backup task stays until the next run, and must not keep a user from removing its live volumes.
+	isOver := !t.ShouldRun() || t.ServiceLabels[labels.Backup] != ""
+	if isOver && !w.local.Retired && !w.isStandalone() {
 		if err := w.retire(ctx); err != nil {
 			if ctx.Err() == nil {
 				w.a.cfg.Logger.Error("failed to release the volumes of an ended task", "task", w.id, "error", err)

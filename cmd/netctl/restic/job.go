@@ -114,7 +114,7 @@ func (j *Job) Spec() (spec swarm.ServiceSpec) {
 	container := &swarm.ContainerSpec{
 		Image: j.Image, Command: []string{"sh", "-c", script, backup.JobName}, Args: strings.Fields(j.Keep),
 		Hostname:        "{{.Node.ID}}", // restic recognizes a stale lock of its own host immediately
-		Env:             []string{"TZ=UTC", "HOME=/root", "DENIED=" + denied},
+		Env:             []string{"TZ=UTC", "HOME=/root", "DENIED=" + denied, "FULL=" + full},
 		Mounts:          []mount.Mount{{Type: mount.TypeTmpfs, Target: "/tmp"}},
 		StopGracePeriod: new(time.Second),
 	}

@@ -1,27 +1,31 @@
 # Uploads what the node has mounted at /backup. The arguments are the options of restic forget.
-# netctl status explains the exit codes 20 (no access), 21 (old or missing data) and 22 (damaged repository).
+# netctl status explains the exit codes 20 (no access), 21 (old or missing data), 22 (damage) and 23 (no space).
 set -eua
 . /run/secrets/restic
 set +a
-trap 'rm -rf /root/.cache /tmp/pipe' EXIT
-mkfifo /tmp/pipe
+trap 'rm -rf /root/.cache' EXIT
 
-# attempt runs a command, and sets status. It ends the task when restic starts to retry a denied request.
+# attempt runs a command, and sets status. It ends the task when restic starts to retry a request that cannot succeed.
+# It uses no named pipe, because the exit of a child can interrupt BusyBox while it opens one.
 attempt() {
-	"$@" >/tmp/pipe 2>&1 &
 	: >/tmp/output
-	while IFS= read -r line || [ -n "$line" ]; do
-		printf '%s\n' "$line"
-		printf '%s\n' "$line" >>/tmp/output
-		case $line in *retrying*)
-			if printf '%s\n' "$line" | grep -Eqi "$DENIED"; then
-				kill -9 $! || :
-				exit 20
-			fi
-		esac
-	done </tmp/pipe
-	status=0
-	wait $! || status=$?
+	echo 1 >/tmp/status # remains if the pipe is closed early
+	{ sh -c 'echo $$ >/tmp/pid; exec "$@"' sh "$@" 2>&1 && echo 0 >/tmp/status || echo $? >/tmp/status; } |
+		while IFS= read -r line || [ -n "$line" ]; do
+			printf '%s\n' "$line"
+			printf '%s\n' "$line" >>/tmp/output
+			case $line in *retrying*)
+				if printf '%s\n' "$line" | grep -Eqi "$DENIED|$FULL"; then
+					kill -9 "$(cat /tmp/pid)" || :
+					break
+				fi
+			esac
+		done
+	status=$(cat /tmp/status)
+	if [ "$status" != 0 ]; then
+		! grep -Eqi "$FULL" /tmp/output || exit 23
+		! grep -Eqi "$DENIED" /tmp/output || exit 20
+	fi
 }
 
 locked() { [ "$status" != 0 ] && [ "$status" != 3 ] && grep -q 'already locked' /tmp/output; }

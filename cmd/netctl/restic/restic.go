@@ -24,6 +24,10 @@ import (
 // job passes the expression to grep -Ei.
 const denied = `retrying after.*(access denied|access key|signature|forbidden|unauthorized|bucket does not exist)`
 
+// full matches restic's message about a repository without space, which it may also retry.
+const full = `(save|upload).*(no space left|quota|limit exceeded|cap exceeded|insufficient storage|storage.*full|` +
+	`minimum free (disk|drive))`
+
 var deniedPattern = regexp.MustCompile("(?i)" + denied)
 
 // probeTimeout limits a command that transfers almost nothing.

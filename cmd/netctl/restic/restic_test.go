@@ -75,7 +75,7 @@ func runScript(t *testing.T, dir string, shell ...string) (int, string) {
 	defer cancel()
 	local := strings.NewReplacer(variablesPath, dir+"/secret", "/backup", dir, "/tmp", dir, "/root", dir)
 	cmd := exec.CommandContext(ctx, shell[0], append(shell[1:], "-c", local.Replace(script), "job", "--keep-last=1")...)
-	cmd.Env, cmd.WaitDelay = append(os.Environ(), "DENIED="+denied), time.Second
+	cmd.Env, cmd.WaitDelay = append(os.Environ(), "DENIED="+denied, "FULL="+full), time.Second
 	out, err := cmd.CombinedOutput()
 	return cmd.ProcessState.ExitCode(), fmt.Sprintf("%v\n%s", err, out)
 }
@@ -97,6 +97,10 @@ func TestScript(t *testing.T) {
 		{1, "exit 1", "unlock ", 20},
 		{3, "exit 1", uploads, 1},
 		{3, "echo Save returned error, retrying after 1s: Access Denied.; exec sleep 600", "unlock unlock backup ", 20},
+		{3, "echo Save returned error, retrying after 1s: Data byte limit exceeded; exec sleep 600",
+			"unlock unlock backup ", 23},
+		{4, "echo Fatal: unable to save snapshot: sftp: no space left on device; exit 1",
+			"unlock unlock backup backup ", 23},
 		{3, "echo Save returned error, retrying after 1s: timeout", all, 0},
 		{3, fmt.Sprintf(locked, "lost"), "unlock unlock backup unlock backup backup signaled backup check forget ", 0},
 		{4, fmt.Sprintf(partial, "no such file or directory"),

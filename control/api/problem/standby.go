@@ -29,13 +29,13 @@ var (
 		"Increase the service label shoal.volume.pause, store the volumes on a file system with clones such as XFS, "+
 			"or use the database's own replication.")
 	StandbySpace = define("standby-no-space", KindVolume, Error,
-		"Node {target} lacks the disk space for the standby copy of {volume}",
+		"Node {target} lacks the disk space for the standby copy of {volumes}",
 		"Free disk space on that node, and run netctl volume sync {copy}. To copy the other volumes without a large "+
 			"one, list its mount target in the service label shoal.backup.live or shoal.volume.exclude.")
 	StandbyReplaced = define("standby-source-replaced", KindVolume, Error,
-		"Volume {volume} was emptied or replaced, and a standby copy keeps its earlier data",
-		"To return to the earlier data, run netctl volume failover {copy}. To delete it, run netctl volume rm "+
-			"--standby {standby}.")
+		"Data was deleted or replaced, and a standby copy keeps the earlier state of {volumes}",
+		"If that was intended, run netctl volume rm --standby {standby}. To return all of these volumes to the "+
+			"earlier state, run netctl volume failover {copy}.")
 	StandbyOlder = define("standby-source-older", KindVolume, Error,
 		"Volume {volume} is older than its standby copy on {target}, so its tasks wait",
 		"To use the newer copy, run netctl volume failover {copy}. To continue with the older volume, run netctl "+

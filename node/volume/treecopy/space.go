@@ -30,6 +30,9 @@ func checkSpace(dir string, need Usage, keepFree int64) error {
 		return fmt.Errorf("read the free disk space: %w", err)
 	}
 	free, reserve := int64(fs.Bavail)*fs.Bsize, max(Reserve(int64(fs.Blocks)*fs.Bsize), keepFree)
+	if fs.Blocks > 0 && need.Allocated == 0 && free < reserve {
+		return fmt.Errorf("%w: the disk has only %s free", unix.ENOSPC, units.HumanSize(float64(free)))
+	}
 	if fs.Blocks > 0 && need.Allocated > free-reserve {
 		return fmt.Errorf("%w: the copy needs %s, and the disk has %s free, of which %s is kept in reserve",
 			unix.ENOSPC, units.HumanSize(float64(need.Allocated)), units.HumanSize(float64(free)),

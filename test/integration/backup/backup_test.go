@@ -141,4 +141,7 @@ func TestRestoreAfterTheLossOfAllServers(t *testing.T) {
 		for i in 1 2; do netctl exec ring.$i sh -c 'cat /part/f'; done`, "^row\nentry\nphoto\n710 7:8\npart1\npart2\n$")
 	o.run(h[2], "ls repository/snapshots | cmp - before; ! netctl status", "backups are paused")
 	o.run(h[2], "netctl backup resume || netctl service logs shoal-backup", "is uploaded")
+	o.run(h[2], "netctl exec db.1 sh -c 'rm /log/f'; netctl backup now", "(?s)keeps the earlier data.*is uploaded")
+	o.run(h[2], "netctl service scale -d db=0", "")
+	o.await(h[2], "netctl volume rm media", "media")
 }
