@@ -44,7 +44,7 @@ func TestFailoverAndReturn(t *testing.T) {
 
 	c.must(os.Remove(filepath.Join(c.dataOn("h1", "wal"), "starts")))
 	c.ok("(?s)warning: volume wal was emptied.*the copy contains all writes", "volume", "sync", "data")
-	c.awaitStatus("(?s)error: Volume data was emptied.*netctl volume failover data.*netctl volume rm --standby")
+	c.awaitStatus("(?s)error: Data was deleted.* of data, wal.*volume wal was emptied.*rm --standby.*failover data")
 	c.failOverTo("h2")
 	c.syncAfterStarts("h2", "h2 h1 h2")
 	c.removeOldCopies()

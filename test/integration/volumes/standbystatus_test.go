@@ -56,7 +56,7 @@ func TestStatusNamesBrokenStandbyCopies(t *testing.T) {
 
 	c.must(os.Remove(filler.Name()), os.Remove(table))
 	c.ok("(?s)warning: volume data was emptied.*the copy contains all writes", "volume", "sync", "data")
-	c.awaitStatus("error: Volume data was emptied")
+	c.awaitStatus("(?s)error: Data was deleted.*volume data was emptied")
 	c.ok("", "volume", "rm", "--standby", "--yes", "data")
 	c.eventually("", "volume", "sync", "data")
 }
