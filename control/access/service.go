@@ -177,6 +177,10 @@ func (c Caller) checkReferences(v *store.View, t *swarm.TaskSpec) error {
 
 func (c Caller) checkAttachment(n *api.Network) error {
 	switch {
+	case api.IsLAN(&n.Network) && !c.allGrants && !slices.Contains(c.Networks, n.Spec.Name):
+		// A task on the LAN can send from any address, so even a network of the user's own stack needs the grant.
+		return c.refusef("use the %s network %s: ask an admin to grant it with netctl user update",
+			n.Spec.DriverConfiguration.Name, n.Spec.Name)
 	case c.mayJoin(n):
 		return nil
 	case n.Predefined:

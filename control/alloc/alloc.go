@@ -4,6 +4,9 @@
 // Addresses are assigned round robin, so a freed address is reused as late as possible. An address is never reused
 // while its release is pending, because the nodes must first remove their entries for its previous owner (see
 // api.PendingRelease). A task that has ended has no address. The package never writes to the store or reads a clock.
+//
+// A service's static address is one of its virtual IPs. If the service has one replica, its tasks use that address in
+// turn (see api.ServiceAddrs). The same applies to its address on a macvlan or ipvlan network.
 package alloc
 
 import (
@@ -50,10 +53,15 @@ type Allocator struct {
 type given struct {
 	// prefixes are all that no new subnet may overlap, also those of the view; nil until somebody needs one.
 	prefixes prefixes
-	// networks holds those that got their subnets and identifier, by the identifier.
-	networks  map[uint32]*api.Network
+	// networks holds those that got their subnets, and byVNI those that also got an identifier.
+	networks  []*api.Network
+	byVNI     map[uint32]*api.Network
 	ports     map[api.PortKey]bool
 	addresses map[address]bool
+	// static contains the addresses that services ask for, and granted those that their tasks have received.
+	static, granted map[address]bool
+	// machines caches MachineAddrs.
+	machines map[netip.Addr]string
 }
 
 // address is an address in a network.
@@ -111,6 +119,9 @@ func (a *Allocator) Begin(v *store.View, planned Objects) {
 	for given := range a.given.addresses {
 		a.pools[given.networkID].freed()
 	}
+	for static := range a.given.static {
+		a.pools[static.networkID].freed()
+	}
 	a.view, a.planned, a.given = v, planned, given{}
 }
 
@@ -125,7 +136,7 @@ func (a *Allocator) Changed(o api.Object, gone bool) {
 	case *api.Service:
 		a.todo[api.KindService][o.ID] = true
 	case *api.Task:
-		if !gone && needsAddresses(o) {
+		if !gone && (needsAddresses(o) || awaitsGrant(o)) {
 			a.todo[api.KindTask][o.ID] = true
 		}
 		if gone || !o.Alive() {

@@ -23,7 +23,7 @@ func AddSubnet(v *store.View, n *api.Network, subnet netip.Prefix) (*api.Network
 		}
 	}
 	sameFamily := func(p netip.Prefix) bool { return p.Addr().Is4() == subnet.Addr().Is4() }
-	if !slices.ContainsFunc(effectiveSubnets(n), sameFamily) {
+	if !slices.ContainsFunc(api.Subnets(&n.Network), sameFamily) {
 		return nil, api.Errorf(api.Invalid, "network %s has no subnet in the IP family of %s, and running tasks "+
 			"cannot get one: specify a subnet in the network's family", n.Spec.Name, subnet)
 	}

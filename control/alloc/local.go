@@ -2,6 +2,7 @@ package alloc
 
 import (
 	"cmp"
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -126,9 +127,11 @@ func LocalAddresses(n *api.Network, chosen []netip.Addr, taken func(netip.Addr) 
 
 // chosenAddress returns an address that a user has chosen, with the length of its subnet. It may be outside the range.
 func chosenAddress(n *api.Network, a netip.Addr) (netip.Prefix, error) {
+	reserved := maps.Clone(n.Reserved)
+	maps.DeleteFunc(reserved, func(name string, _ netip.Addr) bool { return api.IsStaticAux(name) })
 	for _, c := range n.IPAMOptions.Configs {
 		c.Range = netip.Prefix{}
-		switch p := newPool(c, n.Reserved); {
+		switch p := newPool(c, reserved); {
 		case !c.Subnet.Contains(a):
 		case !p.contains(a) || a == p.gateway || p.reserved[a]:
 			return netip.Prefix{}, api.Errorf(api.Invalid,

@@ -19,7 +19,7 @@ func managed(n *api.Network) bool {
 		return false
 	}
 	d := n.Spec.DriverConfiguration
-	return d == nil || d.Name == "" || d.Name == overlayDriver
+	return d == nil || d.Name == "" || d.Name == overlayDriver || api.IsLAN(&n.Network)
 }
 
 // allocated reports whether the network has everything that it needs to be used.
@@ -52,7 +52,7 @@ func (a *Allocator) Networks() []api.Op {
 	slices.SortStableFunc(networks, func(x, y *api.Network) int { return networkPriority(y) - networkPriority(x) })
 	var ops []api.Op
 	for _, n := range networks {
-		if !managed(n) || n.VNI != 0 && allocated(n) {
+		if !managed(n) || (n.VNI != 0 || api.IsLAN(&n.Network)) && allocated(n) {
 			continue
 		}
 		next, err := a.allocateNetwork(n)
@@ -87,9 +87,11 @@ func (a *Allocator) allocateNetwork(n *api.Network) (*api.Network, error) {
 	if err != nil {
 		return nil, err
 	}
-	vni, err := a.vni(n)
-	if err != nil {
-		return nil, err
+	var vni uint32
+	if !api.IsLAN(&n.Network) {
+		if vni, err = a.vni(n); err != nil {
+			return nil, err
+		}
 	}
 	for _, c := range given {
 		a.given.prefixes = a.given.prefixes.with(c.Subnet)
@@ -107,8 +109,13 @@ func (a *Allocator) allocateNetwork(n *api.Network) (*api.Network, error) {
 			c.DriverState.Options[k] = v
 		}
 	}
-	c.DriverState.Options[api.VNIOption] = strconv.FormatUint(uint64(vni), 10)
-	put(&a.given.networks, vni, &c)
+	if api.IsLAN(&n.Network) {
+		c.DriverState.Name = n.Spec.DriverConfiguration.Name
+	} else {
+		c.DriverState.Options[api.VNIOption] = strconv.FormatUint(uint64(vni), 10)
+		put(&a.given.byVNI, vni, &c)
+	}
+	a.given.networks = append(a.given.networks, &c)
 	return &c, nil
 }
 
@@ -210,7 +217,7 @@ func (a *Allocator) reserveVNI(n *api.Network, text string) (uint32, error) {
 
 // networkByVNI returns the network that has the identifier, nil if it is free.
 func (a *Allocator) networkByVNI(vni uint32) *api.Network {
-	if n := a.given.networks[vni]; n != nil {
+	if n := a.given.byVNI[vni]; n != nil {
 		return n
 	}
 	return a.view.NetworkByVNI(vni)

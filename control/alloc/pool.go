@@ -136,9 +136,9 @@ func (a *Allocator) freeAddress(n *api.Network, six bool) (netip.Prefix, error) 
 		if !p.contains(p.cursor) {
 			p.cursor = p.last
 		}
-		addr := a.search(n.ID, p, p.cursor.Next(), p.last)
+		addr := a.search(n, p, p.cursor.Next(), p.last)
 		if !addr.IsValid() {
-			addr = a.search(n.ID, p, p.first, p.cursor)
+			addr = a.search(n, p, p.first, p.cursor)
 		}
 		if addr.IsValid() {
 			p.cursor = addr
@@ -150,10 +150,11 @@ func (a *Allocator) freeAddress(n *api.Network, six bool) (netip.Prefix, error) 
 }
 
 // search returns the first free address of a pool from the one to the other, invalid if there is none.
-func (a *Allocator) search(networkID string, p *pool, from, to netip.Addr) netip.Addr {
+func (a *Allocator) search(n *api.Network, p *pool, from, to netip.Addr) netip.Addr {
 	for from.IsValid() {
-		addr := a.view.FreeAddress(networkID, from, to)
-		if !addr.IsValid() || addr != p.gateway && !p.reserved[addr] && !a.given.addresses[address{networkID, addr}] {
+		addr := a.view.FreeAddress(n.ID, from, to)
+		given := a.given.addresses[address{n.ID, addr}] || a.given.static[address{n.ID, addr}]
+		if !addr.IsValid() || addr != p.gateway && !p.reserved[addr] && !given && !a.belongsToMachine(n, addr) {
 			return addr
 		}
 		from = addr.Next()

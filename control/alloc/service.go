@@ -26,7 +26,11 @@ func endpointSpec(s *api.Service) swarm.EndpointSpec {
 // everything before.
 func (a *Allocator) Services() []api.Op {
 	var ops []api.Op
-	for _, s := range take[*api.Service](a) {
+	services := take[*api.Service](a)
+	for _, s := range services {
+		a.reserveStatic(s)
+	}
+	for _, s := range services {
 		endpoint, err := a.endpoint(s)
 		if err != nil {
 			a.errors[api.KeyOf(s)] = err
@@ -64,15 +68,14 @@ func (a *Allocator) endpoint(s *api.Service) (swarm.Endpoint, error) {
 	if e.Ports, err = a.ports(s, spec.Ports); err != nil {
 		return e, err
 	}
-	if spec.Mode != swarm.ResolutionModeVIP {
-		return e, nil
-	}
-	nets, err := a.networksOf(s, slices.ContainsFunc(e.Ports, api.IsIngressPort)) // the proxy needs no virtual IP
+	balanced := spec.Mode == swarm.ResolutionModeVIP
+	// The proxy needs no virtual IP.
+	nets, err := a.networksOf(s, balanced && slices.ContainsFunc(e.Ports, api.IsIngressPort))
 	if err != nil {
 		return e, err
 	}
 	for _, n := range nets {
-		if !managed(n) {
+		if !managed(n) || (!balanced || api.IsLAN(&n.Network)) && !s.LendsAddrs(&n.Network) {
 			continue
 		}
 		for _, six := range a.poolsOf(n).families {
@@ -121,8 +124,14 @@ func (a *Allocator) networksOf(s *api.Service, onIngress bool) ([]*api.Network, 
 	return nets, nil
 }
 
-// vip returns the service's virtual IP of one family in the network: the one it has, or a free address.
+// vip returns the service's virtual IP of one family in the network: its static address, the one it has, or a free
+// address.
 func (a *Allocator) vip(s *api.Service, n *api.Network, six bool) (netip.Prefix, error) {
+	for _, addr := range s.StaticAddrs(&n.Network) {
+		if addr.Is6() == six {
+			return a.staticVIP(s, n, addr)
+		}
+	}
 	for _, v := range s.Endpoint.VirtualIPs {
 		if v.NetworkID == n.ID && v.Addr.IsValid() && v.Addr.Addr().Is6() == six && a.poolsOf(n).has(v.Addr.Addr()) {
 			return v.Addr, nil

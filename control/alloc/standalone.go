@@ -45,7 +45,8 @@ func (a *Allocator) taskAddress(t *api.Task, n *api.Network, six bool) (netip.Pr
 		return a.freeAddress(n, six)
 	}
 	addr := static[i]
-	if a.view.FreeAddress(n.ID, addr, addr).IsValid() && !a.given.addresses[address{n.ID, addr}] {
+	if a.view.FreeAddress(n.ID, addr, addr).IsValid() && !a.given.addresses[address{n.ID, addr}] &&
+		!a.given.static[address{n.ID, addr}] {
 		return chosenAddress(n, addr)
 	}
 	// A node rejects an address that one of its running containers uses. If another container of the same node still

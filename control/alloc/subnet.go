@@ -3,7 +3,6 @@ package alloc
 import (
 	"cmp"
 	"crypto/sha256"
-	"maps"
 	"net/netip"
 	"slices"
 	"sort"
@@ -166,7 +165,7 @@ func (a *Allocator) takenPrefixes() prefixes {
 		taken := fixedPrefixes(a.view)
 		for _, r := range store.All[*api.PendingRelease](a.view) {
 			if r.Network != nil {
-				taken = append(taken, effectiveSubnets(r.Network)...)
+				taken = append(taken, api.Subnets(&r.Network.Network)...)
 			}
 		}
 		a.given.prefixes = newPrefixes(taken)
@@ -183,7 +182,7 @@ func fixedPrefixes(v *store.View) []netip.Prefix {
 		taken = append(taken, u.prefix)
 	}
 	for _, n := range networks {
-		taken = append(taken, effectiveSubnets(n)...)
+		taken = append(taken, api.Subnets(&n.Network)...)
 	}
 	for _, n := range v.Nodes() {
 		if addr, err := netip.ParseAddr(n.Status.Addr); err == nil {
@@ -196,9 +195,9 @@ func fixedPrefixes(v *store.View) []netip.Prefix {
 
 // allocatedSubnets returns the subnets of all other networks that have theirs.
 func (a *Allocator) allocatedSubnets(n *api.Network) (taken []netip.Prefix) {
-	for _, other := range slices.AppendSeq(a.view.Networks(), maps.Values(a.given.networks)) {
+	for _, other := range append(a.view.Networks(), a.given.networks...) {
 		if other.ID != n.ID && other.IPAMOptions != nil {
-			taken = append(taken, effectiveSubnets(other)...)
+			taken = append(taken, api.Subnets(&other.Network)...)
 		}
 	}
 	return taken

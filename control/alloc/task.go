@@ -22,7 +22,8 @@ func needsAddresses(t *api.Task) bool { return t.ShouldRun() && (isNew(t) || cha
 func isNew(t *api.Task) bool { return api.Rank(t.Status.State) < api.Rank(swarm.TaskStatePending) }
 
 // Tasks assigns addresses to new tasks, in the order of creation and slot, and makes them pending. A task that cannot
-// get them stays new, with the reason in its status. Tasks also changes the networks of running standalone containers.
+// get them stays new, with the reason in its status. Tasks also changes the networks of running standalone containers,
+// and grants the addresses of services.
 func (a *Allocator) Tasks(now time.Time) []api.Op {
 	tasks := take[*api.Task](a)
 	slices.SortFunc(tasks, func(x, y *api.Task) int {
@@ -31,6 +32,12 @@ func (a *Allocator) Tasks(now time.Time) []api.Op {
 	var ops []api.Op
 	refused := map[version]error{} // if one task of a spec version gets no addresses, no other does
 	for _, t := range tasks {
+		if awaitsGrant(t) {
+			a.todo[api.KindTask][t.ID] = true // until the grant is in the view
+			if next := a.grant(t); next != nil {
+				ops = append(ops, api.ForceUpdate(next))
+			}
+		}
 		if !needsAddresses(t) {
 			continue
 		}
@@ -96,8 +103,8 @@ func withoutNumbers(text string) string {
 // the task's service is gone.
 func (a *Allocator) allocateTask(now time.Time, t *api.Task) (*api.Task, error) {
 	c := *t
+	s := a.service(t.ServiceID)
 	if t.ServiceID != "" {
-		s := a.service(t.ServiceID)
 		if s == nil {
 			return nil, nil
 		}
@@ -115,6 +122,12 @@ func (a *Allocator) allocateTask(now time.Time, t *api.Task) (*api.Task, error) 
 	}
 	c.NetworksAttachments = nil
 	for _, n := range nets {
+		if s != nil && s.LendsAddrs(&n.Network) && len(s.VirtualIPs(n.ID)) > 0 {
+			c.ServiceAddrs.Networks = append(c.ServiceAddrs.Networks, n.ID)
+			c.NetworksAttachments = append(c.NetworksAttachments,
+				swarm.NetworkAttachment{Network: n.Network, Addresses: s.VirtualIPs(n.ID)})
+			continue
+		}
 		attachment, err := a.attach(t, n)
 		if err != nil {
 			return nil, err

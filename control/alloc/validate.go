@@ -48,7 +48,7 @@ func checkRequested(v *store.View, n *api.Network) error {
 	var taken []netip.Prefix
 	for _, other := range v.Networks() {
 		if other.ID != n.ID && managed(other) {
-			taken = append(taken, effectiveSubnets(other)...)
+			taken = append(taken, api.Subnets(&other.Network)...)
 		}
 	}
 	return checkOverlap(n, taken)
@@ -69,24 +69,6 @@ func (a *Allocator) checkPools(n *api.Network) error {
 			"%w: specify a subnet with --subnet, or create the swarm with a larger --default-addr-pool", err)
 	}
 	return nil
-}
-
-// effectiveSubnets returns the subnets that a network has, or those that it asks for if it has none yet.
-func effectiveSubnets(n *api.Network) []netip.Prefix {
-	options := n.IPAMOptions
-	if options == nil {
-		options = n.Spec.IPAMOptions
-	}
-	if options == nil {
-		return nil
-	}
-	var subnets []netip.Prefix
-	for _, c := range options.Configs {
-		if c.Subnet.IsValid() {
-			subnets = append(subnets, c.Subnet.Masked())
-		}
-	}
-	return subnets
 }
 
 // checkConfigs refuses configurations that are invalid whatever other networks there are.
@@ -111,6 +93,7 @@ func checkConfigs(n *api.Network, reserved []reservedPrefix) error {
 				c.Subnet)
 		case c.Gateway.IsValid() && !c.Subnet.Contains(c.Gateway):
 			return api.Errorf(api.Invalid, "no matching subnet for gateway %s", c.Gateway)
+		case api.IsLAN(&n.Network) && slices.Contains(own, c.Subnet.Masked()): // another range of the same subnet
 		case slices.ContainsFunc(own, c.Subnet.Overlaps):
 			return errOverlap()
 		}
@@ -167,6 +150,7 @@ var unusableOnNode = []reservedPrefix{
 	{netip.MustParsePrefix("127.0.0.0/8"), "127.0.0.0/8 is reserved for loopback"},
 	{netip.MustParsePrefix("169.254.0.0/16"), "169.254.0.0/16 is reserved for traffic between nodes"},
 	{netip.MustParsePrefix("224.0.0.0/4"), "224.0.0.0/4 is reserved for multicast"},
+	{netip.MustParsePrefix("248.0.0.0/8"), "248.0.0.0/8 is reserved for outbound gateways"},
 	{netip.MustParsePrefix("255.255.255.255/32"), "255.255.255.255 is the broadcast address"},
 	{netip.MustParsePrefix("::/8"), "::/8 is reserved for loopback and IPv4-mapped addresses"},
 	{netip.MustParsePrefix("fd53:686f:616c::/48"), "fd53:686f:616c::/48 is reserved for Shoal's internal use"},
@@ -198,6 +182,9 @@ func checkUsable(network string, subnet netip.Prefix, reserved []reservedPrefix)
 // checkNodeAddrs refuses a subnet that contains the address of a node: tasks could reach neither the node nor the ports
 // that are published on it.
 func checkNodeAddrs(v *store.View, n *api.Network) error {
+	if api.IsLAN(&n.Network) {
+		return nil
+	}
 	for _, node := range v.Nodes() {
 		addr, err := netip.ParseAddr(node.Status.Addr)
 		if err != nil {

@@ -139,6 +139,10 @@ var additions = withKinds(map[string]addition{
 	"service.Starts":     {LifecycleVersion, "restarts of services"},
 	"task.Starts":        {LifecycleVersion, "restarts of services"},
 	"service.Deployment": {LifecycleVersion, "records of deployments"},
+
+	"task.ServiceAddrs": {labels.AddressVersion, "static addresses of services"},
+	"node.LAN":          {labels.AddressVersion, "reports of parent interfaces"},
+	"node.DNSServers":   {labels.AddressVersion, "reports of DNS servers"},
 })
 
 // taskCause is removed from every operation instead of blocking it, because the task's status has the same information.

@@ -103,6 +103,10 @@ type ReportedState struct {
 	ContainerFailures ContainerFailures `json:"ContainerFailures,omitzero"`
 	// DevicePaths lists the devices below /dev, and the links to them.
 	DevicePaths []string `json:",omitempty"`
+	// LAN lists the possible parents of macvlan and ipvlan networks.
+	LAN LANReport `json:"LAN,omitzero"`
+	// DNSServers lists the host's upstream DNS servers, for the tasks whose outbound gateway is this node.
+	DNSServers []netip.Addr `json:",omitempty"`
 	// Paths describes the WatchedPaths of all services and the node's bound paths, including those that do not exist.
 	Paths map[string]PathState `json:",omitempty"`
 }
@@ -192,7 +196,7 @@ func nodeForNodes(o Object) Object {
 	out.Encryption.SendingEpoch, out.GossipStep, out.VolumeResults, out.Busy = 0, 0, nil, false // only used by managers
 	out.Volumes, out.VolumeMoveResults, out.Standbys, out.Addresses = nil, nil, nil, nil
 	out.ContainerFailures, out.DevicePaths, out.Paths, out.OutdatedVolumes = ContainerFailures{}, nil, nil, nil
-	out.Capabilities.RemotePort, out.TunnelIdentity.Proof = 0, nil
+	out.Capabilities.RemotePort, out.TunnelIdentity.Proof, out.LAN = 0, nil, LANReport{}
 	out.ID, out.Meta = n.ID, n.Meta
 	out.Spec = n.Spec
 	out.Description.Hostname = n.Description.Hostname

@@ -45,7 +45,7 @@ func IsLocalDriver(name string) bool { return name == DriverBridge || HasParent(
 func HasParent(driver string) bool { return driver == DriverMacvlan || driver == DriverIPvlan }
 
 // IsLocalNetwork reports whether one node has the network by itself.
-func IsLocalNetwork(n *swarm.Network) bool { return IsLocalDriver(n.DriverState.Name) }
+func IsLocalNetwork(n *swarm.Network) bool { return IsLocalDriver(n.DriverState.Name) && !IsLAN(n) }
 
 // IsBridge reports whether the network is a bridge of one node.
 func IsBridge(n *swarm.Network) bool { return n.DriverState.Name == DriverBridge }
@@ -56,13 +56,13 @@ func Enables(n *swarm.Network, option string) bool {
 	return on || err != nil
 }
 
-// DefaultRoute returns the attachment to a node-local network that provides a task's default route, or nil if the task
-// has none or only internal ones. It selects the highest of the priorities, which are by network ID. A bridge wins a
-// tie, because the clients of published ports also arrive through it.
+// DefaultRoute returns the attachment to a bridge, macvlan or ipvlan network that provides a task's default route, or
+// nil if the task has none or only internal ones. It selects the highest of the priorities, which are by network ID. A
+// bridge wins a tie, because the clients of published ports also arrive through it.
 func DefaultRoute(attachments []swarm.NetworkAttachment, priorities map[string]int) (best *swarm.NetworkAttachment) {
 	for i := range attachments {
 		n := &attachments[i].Network
-		if !IsLocalNetwork(n) || n.Spec.Internal {
+		if !IsLocalDriver(n.DriverState.Name) || n.Spec.Internal {
 			continue
 		}
 		if best == nil || priorities[n.ID] > priorities[best.Network.ID] ||
@@ -76,7 +76,7 @@ func DefaultRoute(attachments []swarm.NetworkAttachment, priorities map[string]i
 // DefaultRoute returns the element of NetworksAttachments that the function DefaultRoute chooses.
 func (t *Task) DefaultRoute() *swarm.NetworkAttachment {
 	if t.OnNode == nil {
-		return nil
+		return DefaultRoute(t.NetworksAttachments, nil)
 	}
 	return DefaultRoute(t.NetworksAttachments, t.OnNode.GwPriorities)
 }

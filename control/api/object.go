@@ -182,6 +182,8 @@ type Task struct {
 	// Standby is set if the task was made to wait for the first client of a service that has scaled to zero.
 	Standby bool   `json:"Standby,omitempty"`
 	Attach  Attach `json:"Attach,omitzero"`
+	// ServiceAddrs is set by the allocator.
+	ServiceAddrs ServiceAddrs `json:"ServiceAddrs,omitzero"`
 	// Starts is the service's Starts at the time the task was created.
 	Starts uint64 `json:"Starts,omitempty"`
 	// OnNode is nil for the task of a service, and on managers.

@@ -133,7 +133,7 @@ func (s *Service) AwaitsUpdate() bool {
 	}
 	before := s.PreviousSpec
 	return before != nil && !s.IsJob() && (!reflect.DeepEqual(before.TaskTemplate, s.Spec.TaskTemplate) ||
-		!maps.Equal(s.PreviousImageDigests, s.ImageDigests) || !labels.SameDevices(before.Labels, s.Spec.Labels) ||
+		!maps.Equal(s.PreviousImageDigests, s.ImageDigests) || !labels.SameTasks(before.Labels, s.Spec.Labels) ||
 		!reflect.DeepEqual(before.EndpointSpec, s.Spec.EndpointSpec) || !NeedsIngress(before) && s.UsesProxy())
 }
 

@@ -130,7 +130,7 @@ func (p *heartbeats) expired(
 	for _, node := range overdue {
 		said := liveness(node.ID)
 		verdicts[node.ID] = said
-		if said.tasksMayRun() || said == Suspected {
+		if said.MachineResponds() || said == Suspected {
 			responsive[node.ID] = true
 		}
 	}
@@ -275,7 +275,7 @@ func (t *leadership) declareDead(ctx context.Context, view *store.View) error {
 		dead.Status.State = swarm.NodeStateDown
 		dead.Status.Message = messageNoHeartbeat
 		dead.DownSince = now
-		if t.cfg.Liveness(node.ID).tasksMayRun() {
+		if t.cfg.Liveness(node.ID).MachineResponds() {
 			dead.Survivors = survivorsOn(view, node)
 		}
 		dead.Kept = keptOn(view, &dead)

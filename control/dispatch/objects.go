@@ -7,6 +7,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/control/store"
 )
 
@@ -58,9 +59,10 @@ func objectsOf(view *store.View, nodeID string) nodeObjects {
 
 // servicesFor returns the services that a node with tasks on the networks must be able to reach, some of them twice.
 // Every node also gets those that scale: it measures their tasks as their labels say now. It gets those with
-// bind mounts too, and reports whether it has their sources.
+// bind mounts too, and reports whether it has their sources. Any node can be the gateway of an outbound service.
 func servicesFor(view *store.View, networks map[string]bool) []*api.Service {
-	services := slices.Concat(view.ServicesClaimingPorts(), view.ScaledServices(), view.ServicesWithPaths())
+	services := slices.Concat(view.ServicesClaimingPorts(), view.ScaledServices(), view.ServicesWithPaths(),
+		view.OutboundServices())
 	for id := range networks {
 		services = append(services, view.ServicesByNetwork(id)...)
 	}
@@ -76,7 +78,9 @@ type reach struct {
 // reachOf is servicesFor the other way round. The object may be nil.
 func reachOf(view *store.View, o api.Object) (r reach) {
 	if s, is := o.(*api.Service); is {
-		r = reach{api.ClaimsPorts(s) || s.Scaled != nil || len(s.WatchedPaths()) > 0, networksOfService(view, s)}
+		r.everywhere = api.ClaimsPorts(s) || s.Scaled != nil || len(s.WatchedPaths()) > 0 ||
+			s.Spec.Labels[labels.Outbound] != ""
+		r.networks = networksOfService(view, s)
 	}
 	return r
 }

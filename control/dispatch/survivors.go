@@ -65,7 +65,7 @@ func planSurvivors(view *store.View, liveness func(nodeID string) Liveness, befo
 		var survivors []string
 		if n.Status.Message == messageNoHeartbeat && slices.ContainsFunc(view.TasksByNode(n.ID), hasStarted) {
 			silent[n.ID] = before[n.ID] + 1
-			if liveness(n.ID).tasksMayRun() {
+			if liveness(n.ID).MachineResponds() {
 				silent[n.ID] = 0
 			}
 			if silent[n.ID] == 0 || len(n.Survivors) > 0 && silent[n.ID] < silentChecksMax {
@@ -81,7 +81,8 @@ func planSurvivors(view *store.View, liveness func(nodeID string) Liveness, befo
 	return ops, silent
 }
 
-func (l Liveness) tasksMayRun() bool { return l == Restarting || l == Reachable || l == Overloaded }
+// MachineResponds reports whether the node's kernel still forwards its traffic, with or without its daemon.
+func (l Liveness) MachineResponds() bool { return l == Restarting || l == Reachable || l == Overloaded }
 
 // hasStarted reports whether a task may be running. A starting task can be ready before its node has reported that.
 func hasStarted(t *api.Task) bool {

@@ -132,6 +132,14 @@ func checkNewAddress(v *store.View, address *api.Address) error {
 					addr, v.Hostname(n.ID))
 			}
 		}
+		for _, n := range v.Networks() {
+			if !api.IsLAN(&n.Network) {
+				continue
+			}
+			if err := (addressCheck{v: v, s: &api.Service{}}).checkFree(n, addr); err != nil {
+				return err
+			}
+		}
 	}
 	return nil
 }

@@ -17,11 +17,15 @@ import (
 // addressUsersShown limits the services that an error names.
 const addressUsersShown = 5
 
-// checkAddressUnused rejects the removal of a floating address at which ports are published.
+// checkAddressUnused rejects the removal of a floating address that is a gateway, or at which ports are published.
 func checkAddressUnused(v *store.View, address *api.Address) error {
 	name := address.Spec.Name
 	var users []string
 	for _, s := range v.Services() {
+		if labels.GatewayOf(s.Spec.Labels) == (labels.Gateway{Name: name, Floating: true}) {
+			return api.Errorf(api.Conflict, "floating address %s is in use by service %s: change its label %s, or "+
+				"remove the service", name, s.Spec.Name, labels.Outbound)
+		}
 		if settingsOf(s.Spec.Labels).PublishesAt(name, address.Spec.Addrs) {
 			users = append(users, s.Spec.Name)
 		}

@@ -91,17 +91,24 @@ var localOptions = map[string]map[string]option{
 		api.IPvlanModeOption: oneOf("l2", "l3", "l3s"), api.IPvlanFlagOption: oneOf("bridge", "private", "vepa")},
 }
 
-// checkLocalOptions refuses what a network of one node cannot have.
-func checkLocalOptions(req network.CreateRequest) error {
-	options := localOptions[req.Driver]
-	for _, name := range slices.Sorted(maps.Keys(req.Options)) {
+func checkDriverOptions(driver string, given map[string]string) error {
+	options := localOptions[driver]
+	for _, name := range slices.Sorted(maps.Keys(given)) {
 		switch option, known := options[name]; {
 		case !known:
 			return api.Errorf(api.Unimplemented, "option %q of %s networks is not supported by this version: the "+
-				"supported options are %s", name, req.Driver, strings.Join(slices.Sorted(maps.Keys(options)), ", "))
-		case !option.valid(req.Options[name]):
-			return api.Errorf(api.Invalid, "option %s: %q is not %s", name, req.Options[name], option.want)
+				"supported options are %s", name, driver, strings.Join(slices.Sorted(maps.Keys(options)), ", "))
+		case !option.valid(given[name]):
+			return api.Errorf(api.Invalid, "option %s: %q is not %s", name, given[name], option.want)
 		}
+	}
+	return nil
+}
+
+// checkLocalOptions refuses what a network of one node cannot have.
+func checkLocalOptions(req network.CreateRequest) error {
+	if err := checkDriverOptions(req.Driver, req.Options); err != nil {
+		return err
 	}
 	shares := api.HasParent(req.Driver)
 	return refuse(
@@ -118,7 +125,7 @@ func checkLocalOptions(req network.CreateRequest) error {
 // ShowBridge returns a bridge network in the form that inspect shows, with the containers of the tasks that are on it.
 func ShowBridge(n *api.Network, tasks []*api.Task) network.Inspect {
 	out := showNetwork(n)
-	out.Scope = api.ScopeLocal
+	out.Scope, out.ConfigOnly = api.ScopeLocal, api.IsConfigOnly(n)
 	AddContainers(&out, tasks)
 	return out
 }
@@ -126,7 +133,8 @@ func ShowBridge(n *api.Network, tasks []*api.Task) network.Inspect {
 // pruneBridges removes this node's networks without containers that a filter lets pass, and returns their names.
 func (a *API) pruneBridges(ctx context.Context, passes func(network.Network) bool) (removed []string, err error) {
 	for _, n := range a.networks() {
-		if n.Scope != api.ScopeLocal || slices.Contains(nodeNetworkNames, n.Name) || !passes(n.Network) {
+		if n.Scope != api.ScopeLocal || slices.Contains(nodeNetworkNames, n.Name) || n.ConfigOnly ||
+			!passes(n.Network) {
 			continue
 		}
 		if err := a.cfg.LocalNetworks.Remove(ctx, n.ID); err == nil {

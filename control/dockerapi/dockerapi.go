@@ -118,7 +118,7 @@ func (a *API) change(ctx context.Context, build func(*store.View) ([]api.Op, err
 	for try := range changeBackoff.Attempts(ctx) {
 		err = a.propose(ctx, build)
 		if api.KindOf(err) != api.OutOfSequence {
-			return hidePortOwner(ctx, a.store().View(), err)
+			return hideOwner(ctx, a.store().View(), err)
 		}
 		if try == changeTries {
 			return errOutOfSequence()

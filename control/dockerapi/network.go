@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	scopeSwarm    = "swarm"
+	scopeSwarm    = api.ScopeSwarm
 	driverOverlay = "overlay"
 )
 
@@ -93,6 +93,7 @@ func showNetwork(n *api.Network) network.Inspect {
 	if n.DriverState.Name != "" {
 		out.Driver, out.Options = n.DriverState.Name, nonNil(n.DriverState.Options)
 	}
+	out.ConfigFrom = *cmp.Or(n.Spec.ConfigFrom, &network.ConfigReference{})
 	ipam := cmp.Or(n.IPAMOptions, n.Spec.IPAMOptions)
 	if ipam == nil {
 		return out

@@ -25,7 +25,12 @@ func (a *API) createNetwork(w http.ResponseWriter, r *http.Request, _ map[string
 	if err := wire.ReadJSON(r, &req); err != nil {
 		return err
 	}
-	if !api.HasParent(req.Driver) && a.isForBridge(req) {
+	if err := a.resolveConfig(&req); err != nil {
+		return err
+	}
+	if req.ConfigOnly {
+		req.Driver = api.DriverConfigOnly
+	} else if !api.HasParent(req.Driver) && a.isForBridge(req) {
 		req.Driver = api.DriverBridge
 	}
 	spec, err := networkSpec(req)
@@ -36,7 +41,7 @@ func (a *API) createNetwork(w http.ResponseWriter, r *http.Request, _ map[string
 	if err := access.CallerOf(r.Context()).CheckNewNetwork(spec); err != nil {
 		return err
 	}
-	if api.IsLocalDriver(req.Driver) && a.cfg.LocalNetworks != nil {
+	if isForNode(req) && a.cfg.LocalNetworks != nil {
 		n := &api.Network{NoIPv4: withoutIPv4(req), Reserved: reservedAddresses(req)}
 		n.Spec = *spec
 		id, err := a.createBridge(r.Context(), n)
@@ -67,9 +72,18 @@ func (a *API) createNetwork(w http.ResponseWriter, r *http.Request, _ map[string
 	return wire.WriteJSON(w, http.StatusCreated, network.CreateResponse{ID: id, Warning: createWarning(req)})
 }
 
+// isForNode reports whether a request whose driver is resolved is for a network of one node.
+func isForNode(req network.CreateRequest) bool {
+	return req.ConfigOnly || api.IsLocalDriver(req.Driver) && !isForLAN(req)
+}
+
 // createWarning returns a warning about an option that was accepted but does not have its full effect, "" without
 // one.
 func createWarning(req network.CreateRequest) string {
+	if isForLAN(req) && !req.IPAM.Config[0].IPRange.IsValid() {
+		return "the network has no --ip-range, so tasks without a static address can receive addresses that your " +
+			"DHCP server also assigns"
+	}
 	if req.IPAM != nil && len(req.IPAM.Options) > 0 {
 		return "the default IPAM driver has no options: they are stored and have no effect"
 	}
@@ -111,6 +125,12 @@ func networkSpec(req network.CreateRequest) (*swarm.NetworkSpec, error) {
 		Internal:            req.Internal, Attachable: req.Attachable || isForContainers(req), Ingress: req.Ingress,
 		Scope: scopeSwarm,
 	}
+	if isForNode(req) {
+		spec.Scope = api.ScopeLocal
+	}
+	if configFrom(req) != "" {
+		spec.ConfigFrom = req.ConfigFrom
+	}
 	if err := validate.Change(validate.NetworkLabelRules, spec); err != nil {
 		return nil, err
 	}
@@ -129,7 +149,12 @@ func networkSpec(req network.CreateRequest) (*swarm.NetworkSpec, error) {
 
 func checkRequest(req network.CreateRequest) error {
 	checkName, checkOptions := checkName, checkNetworkOptions
-	if api.IsLocalDriver(req.Driver) {
+	switch {
+	case req.ConfigOnly:
+		checkName, checkOptions = checkLocalName, checkConfigOnlyOptions
+	case isForLAN(req):
+		checkOptions = checkLANOptions
+	case isForNode(req):
 		checkName, checkOptions = checkLocalName, checkLocalOptions
 	}
 	if err := checkName(req.Name); err != nil {
@@ -141,14 +166,11 @@ func checkRequest(req network.CreateRequest) error {
 			api.PredefinedLabel)
 	}
 	switch {
-	case req.Driver != "" && req.Driver != driverOverlay && !api.IsLocalDriver(req.Driver):
-		return api.Errorf(api.Unimplemented, "network driver %q is not supported by this version: use overlay, or "+
-			"bridge, macvlan or ipvlan for containers on one node", req.Driver)
-	case req.Scope != "" && req.Scope != scopeSwarm && !api.IsLocalDriver(req.Driver):
+	case req.Driver != "" && req.Driver != driverOverlay && !api.IsLocalDriver(req.Driver) && !req.ConfigOnly:
+		return api.Errorf(api.Unimplemented, "network driver %q is not supported by this version: use overlay, "+
+			"macvlan or ipvlan, or bridge for containers on one node", req.Driver)
+	case req.Scope != "" && req.Scope != scopeSwarm && !isForNode(req):
 		return api.Errorf(api.Invalid, "overlay networks have the scope swarm, not %q: remove --scope", req.Scope)
-	case req.ConfigOnly || req.ConfigFrom != nil && req.ConfigFrom.Network != "":
-		return api.Errorf(api.Unimplemented,
-			"config-only networks are not supported by this version: set the options on each network")
 	case req.Ingress && req.Attachable:
 		return api.Errorf(api.Invalid, "ingress network cannot be attachable")
 	case withoutIPv4(req) && !wantsIPv6(req):
@@ -187,7 +209,7 @@ func checkNewNetwork(v *store.View, n *api.Network) error {
 			return api.Errorf(api.Conflict, "ingress network (%s) is already present", present.ID)
 		}
 	}
-	if err := validate.Change(networkRules(v), &n.Spec); err != nil {
+	if err := cmp.Or(checkLANVersion(v, n), validate.Change(networkRules(v), &n.Spec)); err != nil {
 		return err
 	}
 	return alloc.ValidateNetwork(v, n)

@@ -54,10 +54,14 @@ func portRules(r *validate.Violations, v *store.View, spec *swarm.ServiceSpec, s
 	r.Add("taken ports", spec.EndpointSpec.Ports, err)
 }
 
-// hidePortOwner returns err, without the name of the service that uses a port if the caller may not see that service.
-func hidePortOwner(ctx context.Context, v *store.View, err error) error {
+// hideOwner returns err, without the name of the service that uses a port or an address if the caller may not see that
+// service.
+func hideOwner(ctx context.Context, v *store.View, err error) error {
 	taken, is := errors.AsType[*api.PortTakenError](err)
-	if !is || access.CallerOf(ctx).Sees(v, api.Key{Kind: api.KindService, ID: taken.ServiceID}) {
+	if !is {
+		return hideAddressHolder(ctx, v, err)
+	}
+	if access.CallerOf(ctx).Sees(v, api.Key{Kind: api.KindService, ID: taken.ServiceID}) {
 		return err
 	}
 	return api.Errorf(api.Invalid, "port '%d' is already in use by a service in another stack", taken.Port)

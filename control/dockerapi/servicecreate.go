@@ -101,7 +101,7 @@ func (a *API) createService(w http.ResponseWriter, r *http.Request, _ map[string
 // specWarnings returns a warning for each part of an accepted spec that has no effect or may not work.
 func specWarnings(v *store.View, spec *swarm.ServiceSpec) []string {
 	warnings := slices.Concat(nodeNetworkWarnings(spec), labels.Misspelled(spec.Labels), tlsWarnings(v, spec))
-	warnings = append(warnings, authWarnings(v, spec)...)
+	warnings = slices.Concat(warnings, authWarnings(v, spec), addressWarnings(v, spec))
 	constraints, _ := constraint.Parse(orchestrate.Constraints(&spec.TaskTemplate)) // the spec was validated
 	for _, c := range constraints {
 		if warning := c.Warning(); warning != "" {
@@ -119,7 +119,7 @@ func (a *API) checkService(w http.ResponseWriter, r *http.Request, _ map[string]
 	}
 	v := a.store().View()
 	if err := checkNewSpec(v, &spec, v.ServiceByName(spec.Name)); err != nil {
-		return hidePortOwner(r.Context(), v, err)
+		return hideOwner(r.Context(), v, err)
 	}
 	return wire.WriteJSON(w, http.StatusOK, struct{}{})
 }
@@ -186,6 +186,7 @@ func stateRules(v *store.View, self string) func(*validate.Violations, *swarm.Se
 		algorithm := algorithmOf(spec)
 		r.Add(labels.Algorithm, algorithm, checkBalancers(v, algorithm))
 		floatingAddressRules(r, v, spec)
+		serviceAddressRules(r, v, spec, self)
 		portRules(r, v, spec, self)
 		r.Add("remote access port", spec.EndpointSpec, checkRemotePortUnpublished(v, spec))
 		httpRules(r, v, spec, self)

@@ -96,7 +96,7 @@ func sameForOrchestrators(a, b *api.Node) bool {
 	return a.Status.State == b.Status.State && a.Status.Addr == b.Status.Addr && a.DownSince.Equal(b.DownSince) &&
 		reflect.DeepEqual(a.Spec, b.Spec) && a.Description.Hostname == b.Description.Hostname &&
 		a.Description.Platform == b.Description.Platform && slices.Equal(a.Survivors, b.Survivors) &&
-		reflect.DeepEqual(a.Description.Engine.Labels, b.Description.Engine.Labels)
+		reflect.DeepEqual(a.Description.Engine.Labels, b.Description.Engine.Labels) && reflect.DeepEqual(a.LAN, b.LAN)
 }
 
 // taskChanged queues the task's service, unless the task only moved from one state before running to another. A task

@@ -62,7 +62,7 @@ func (c *Comparison) IsDirty(t *api.Task, n *api.Node) bool {
 		return false
 	}
 	if !samePorts(s.Spec.EndpointSpec, t.Ports) || s.UsesProxy() && !t.NeedsIngress() ||
-		!labels.SameDevices(s.Spec.Labels, t.ServiceLabels) {
+		!labels.SameTasks(s.Spec.Labels, t.ServiceLabels) || !usesWantedAddrs(s, t) {
 		return true
 	}
 	d := c.versions[t.SpecVersion]
@@ -75,6 +75,17 @@ func (c *Comparison) IsDirty(t *api.Task, n *api.Node) bool {
 	}
 	return d == different ||
 		d == constraintsAlone && (n == nil || !constraint.MatchExpressions(Constraints(&s.Spec.TaskTemplate), n))
+}
+
+// usesWantedAddrs is false after scaling has changed whether the task or a load balancer has the service's address.
+func usesWantedAddrs(s *api.Service, t *api.Task) bool {
+	for i := range t.NetworksAttachments {
+		n := &t.NetworksAttachments[i].Network
+		if s.LendsAddrs(n) != slices.Contains(t.ServiceAddrs.Networks, n.ID) {
+			return false
+		}
+	}
+	return true
 }
 
 // ReplacesTasks reports whether a change of the task template replaces every task, whichever node it runs on.

@@ -137,7 +137,7 @@ func mayMove(v View, s *api.Service, t *api.Task) bool {
 	was.Spec.Labels, was.Spec.TaskTemplate = s.Spec.Labels, t.Spec
 	was.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: t.Ports}
 	return t.Status.State == swarm.TaskStateRunning && t.ShouldRun() && s.Spec.Mode.Replicated != nil &&
-		s.StartsFirst() && was.StartsFirst() && !neverRestarts(t) &&
+		s.StartsFirst() && was.StartsFirst() && !neverRestarts(t) && !t.UsesServiceAddrs() &&
 		v.Cluster().AgreedVersion().Managers >= api.MoveVersion
 }
 

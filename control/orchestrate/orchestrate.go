@@ -22,6 +22,7 @@ import (
 // View is the state that orchestrators read. Its objects are shared: copy before change. A missing object is nil.
 type View interface {
 	Cluster() *api.Cluster
+	Network(id string) *api.Network
 	Node(id string) *api.Node
 	Nodes() []*api.Node
 	Service(id string) *api.Service

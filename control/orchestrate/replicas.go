@@ -90,7 +90,17 @@ func nodesWithout(v View, s *api.Service, slots []*Slot) []*api.Node {
 	for _, slot := range slots {
 		have[slot.NodeID] = true
 	}
-	return slices.DeleteFunc(v.Nodes(), func(n *api.Node) bool { return have[n.ID] || !Eligible(s, n) })
+	return slices.DeleteFunc(v.Nodes(), func(n *api.Node) bool {
+		return have[n.ID] || !Eligible(s, n) || lacksParent(v, s, n)
+	})
+}
+
+// lacksParent reports whether a node has no interface for one of the service's macvlan or ipvlan networks.
+func lacksParent(v View, s *api.Service, node *api.Node) bool {
+	return slices.ContainsFunc(s.Spec.TaskTemplate.Networks, func(a swarm.NetworkAttachmentConfig) bool {
+		n := v.Network(a.Target)
+		return n != nil && api.IsLAN(&n.Network) && node.LAN.CheckParent(&n.Network) != nil
+	})
 }
 
 func removeSlot(now time.Time, slot *Slot) (ops []api.Op) {

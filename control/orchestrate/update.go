@@ -84,6 +84,12 @@ func newRound(now time.Time, v UpdateView, s *api.Service) *updateRound {
 	r := &updateRound{now: now, view: v, s: s, slots: Slots(s, v.TasksByService(s.ID)),
 		compared: Compare(s)}
 	r.config = UpdateConfig(s)
+	// A replacement that needs the old task's address cannot start first.
+	if s.HasOneTask() && slices.ContainsFunc(r.slots, func(slot *Slot) bool {
+		return slices.ContainsFunc(slot.Live(), (*api.Task).UsesServiceAddrs)
+	}) {
+		r.config.Order = swarm.UpdateOrderStopFirst
+	}
 	return r
 }
 

@@ -29,6 +29,8 @@ type request struct {
 	standalone bool
 	// encrypted is set if a network of the task must be encrypted.
 	encrypted bool
+	// lans are the macvlan and ipvlan networks of the task.
+	lans []*swarm.Network
 	// version is the lowest api.ProtocolVersion that knows what the task uses.
 	version int
 	devices []labels.Device
@@ -71,7 +73,11 @@ func (s *Scheduler) newRequest(t *api.Task) request {
 	}
 	r.volumeDrivers, r.clusterMounts = volumeDrivers(&t.Spec), s.volumes.mountsOf(t)
 	for i := range t.NetworksAttachments {
-		r.encrypted = r.encrypted || api.Encrypted(&t.NetworksAttachments[i].Network)
+		n := &t.NetworksAttachments[i].Network
+		r.encrypted = r.encrypted || api.Encrypted(n)
+		if api.IsLAN(n) {
+			r.lans = append(r.lans, n)
+		}
 	}
 	for _, kind := range api.Kinds {
 		if kind.Since > r.version && kind.UsedBy != nil && len(kind.UsedBy(t)) > 0 {
@@ -104,6 +110,8 @@ var filters = []filter{
 	{protocolVersion, problem.CauseOldNodes, "1 node runs a version of Shoal that is too old for the task",
 		"%d nodes run a version of Shoal that is too old for the task", nil},
 	{devices, problem.CauseDevice, "missing devices on 1 node", "missing devices on %d nodes", missingDevices},
+	{parents, problem.CauseParent, "missing parent interface on 1 node", "missing parent interface on %d nodes",
+		missingParent},
 	{encryption, "", "1 node does not support encrypted networks",
 		"%d nodes do not support encrypted networks", cannotEncrypt},
 	{ports, problem.CauseHostPort, "host-mode port already in use on 1 node",
@@ -204,6 +212,18 @@ func devices(r *request, n *node) bool {
 // missingDevices names the devices of the task that the node does not have.
 func missingDevices(r *request, n *node) string {
 	return strings.Join(n.MissingDevices(r.devices, r.env), ", ")
+}
+
+func parents(r *request, n *node) bool { return missingParent(r, n) == "" }
+
+// missingParent describes the first macvlan or ipvlan network of the task that the node cannot join.
+func missingParent(r *request, n *node) string {
+	for _, lan := range r.lans {
+		if err := n.LAN.CheckParent(lan); err != nil {
+			return n.Description.Hostname + ": " + err.Error()
+		}
+	}
+	return ""
 }
 
 // encryption refuses nodes that would have to send the frames of an encrypted network in the clear.

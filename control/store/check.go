@@ -243,12 +243,25 @@ func (t *txn) checkAddress(next api.Object, network string, addr netip.Prefix) e
 	key := addressKey(network, addr.Addr())
 	defer t.claim(key)
 	for _, kind := range []api.Kind{api.KindService, api.KindTask} {
-		if owner := t.addressOwner(kind, key); owner != nil && owner.ObjectID() != next.ObjectID() {
+		owner := t.addressOwner(kind, key)
+		if owner != nil && owner.ObjectID() != next.ObjectID() && !t.canShareAddress(owner, next) {
 			return api.Errorf(api.Internal, "address %s of %s %s in network %s is already used by %s %s",
 				addr.Addr(), next.ObjectKind(), next.ObjectID(), network, kind, owner.ObjectID())
 		}
 	}
 	return t.checkReleased(next, network, addr.Addr(), key)
+}
+
+// canShareAddress reports whether the objects are a service and either its own task or a task that is stopping. Older
+// managers reject that, and their log entries must have the same result when they are replayed.
+func (t *txn) canShareAddress(a, b api.Object) bool {
+	if a.ObjectKind() == api.KindTask {
+		a, b = b, a
+	}
+	s, isService := a.(*api.Service)
+	task, isTask := b.(*api.Task)
+	return isService && isTask && (task.ServiceID == s.ID || !task.ShouldRun()) &&
+		t.cluster().AgreedVersion().Managers >= labels.AddressVersion
 }
 
 func (t *txn) claim(key string) {
@@ -264,6 +277,9 @@ func (t *txn) checkTask(next *api.Task) error {
 	}
 	for i := range next.NetworksAttachments {
 		a := &next.NetworksAttachments[i]
+		if next.Withholds(a.Network.ID) {
+			continue
+		}
 		for _, addr := range a.Addresses {
 			if err := t.checkAddress(next, a.Network.ID, addr); err != nil {
 				return err

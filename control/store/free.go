@@ -13,6 +13,11 @@ func (v *View) IngressNetwork() *api.Network { return one[*api.Network](v, byIng
 // ScaledServices returns the services that scale by their load.
 func (v *View) ScaledServices() []*api.Service { return list[*api.Service](v.txn, byScaled, byScaled) }
 
+// OutboundServices returns the services that have an outbound gateway.
+func (v *View) OutboundServices() []*api.Service {
+	return list[*api.Service](v.txn, byOutbound, byOutbound)
+}
+
 // ServicesClaimingPorts returns the services for which api.ClaimsPorts holds.
 func (v *View) ServicesClaimingPorts() []*api.Service {
 	return list[*api.Service](v.txn, byIngress, ingressKey)
@@ -61,9 +66,17 @@ func (v *View) FreeAddress(networkID string, from, to netip.Addr) netip.Addr {
 	return netip.Addr{}
 }
 
+// AddressHolders returns the service and the live task that have an address, and whether its release is pending.
+func (v *View) AddressHolders(networkID string, addr netip.Addr) (s *api.Service, t *api.Task, pending bool) {
+	key := addressKey(networkID, addr)
+	s, _ = first(v.txn, api.KindService, byAddress, key).(*api.Service)
+	t, _ = first(v.txn, api.KindTask, byAddress, key).(*api.Task)
+	return s, t, first(v.txn, api.KindPendingRelease, byAddress, key) != nil
+}
+
 func hasAddress(t *api.Task, networkID string, addr netip.Addr) bool {
 	for i := range t.NetworksAttachments {
-		if a := &t.NetworksAttachments[i]; a.Network.ID == networkID {
+		if a := &t.NetworksAttachments[i]; a.Network.ID == networkID && !t.Withholds(networkID) {
 			for _, p := range a.Addresses {
 				if p.Addr().Unmap() == addr {
 					return true

@@ -45,6 +45,11 @@ func (t *txn) addPendingRelease(old, next api.Object) error {
 func (t *txn) pendingReleaseID(owner string) string { return fmt.Sprintf("%s.%d", owner, t.index) }
 
 func (t *txn) addPendingAddresses(owner string, addrs []api.PendingAddress) error {
+	// A service and its task can have the same address. The last of them releases it.
+	addrs = slices.DeleteFunc(addrs, func(a api.PendingAddress) bool {
+		key := addressKey(a.NetworkID, a.Addr)
+		return t.addressOwner(api.KindService, key) != nil || t.addressOwner(api.KindTask, key) != nil
+	})
 	if len(addrs) == 0 {
 		return nil
 	}
@@ -154,7 +159,7 @@ func taskNetworkAddresses(task *api.Task) (addrs []api.PendingAddress) {
 	for i := range task.NetworksAttachments {
 		a := &task.NetworksAttachments[i]
 		for _, p := range a.Addresses {
-			if p.IsValid() {
+			if p.IsValid() && !task.Withholds(a.Network.ID) {
 				addrs = append(addrs, api.PendingAddress{NetworkID: a.Network.ID, Addr: p.Addr()})
 			}
 		}

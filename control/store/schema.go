@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 )
 
 // The indexes beside "id". Those marked unique have at most one object per key,
@@ -22,6 +23,7 @@ const (
 	byVNI         = "vni"         // network, pending release: unique
 	byIngress     = "ingress"     // network: unique, the ingress network; service: those with ports in the routing mesh
 	byNetwork     = "network"     // pending release: unique, the removed network
+	byOutbound    = "outbound"    // service: those with an outbound gateway
 	byScaled      = "scaled"      // service: those that scale by their load
 	byIngressPort = "ingressport" // service
 	byHostPort    = "hostport"    // service
@@ -54,6 +56,7 @@ var ownIndexes = map[api.Kind][]*memdb.IndexSchema{
 		index(byIngress, false, serviceIngress),
 		index(byPaths, false, func(s *api.Service) []string { return pathsKey(len(s.WatchedPaths()) > 0) }),
 		index(byScaled, false, serviceScaled),
+		index(byOutbound, false, serviceOutbound),
 		index(byIngressPort, false,
 			func(s *api.Service) []string { return ports(s, swarm.PortConfigPublishModeIngress) }),
 		index(byHostPort, false, func(s *api.Service) []string { return ports(s, swarm.PortConfigPublishModeHost) }),
@@ -228,6 +231,13 @@ func serviceIngress(s *api.Service) []string {
 	return nil
 }
 
+func serviceOutbound(s *api.Service) []string {
+	if s.Spec.Labels[labels.Outbound] != "" {
+		return []string{byOutbound}
+	}
+	return nil
+}
+
 func serviceScaled(s *api.Service) []string {
 	if s.Scaled != nil {
 		return []string{byScaled}
@@ -274,7 +284,7 @@ func taskAddresses(t *api.Task) (keys []string) {
 	for i := range t.NetworksAttachments {
 		a := &t.NetworksAttachments[i]
 		for _, prefix := range a.Addresses {
-			if prefix.IsValid() {
+			if prefix.IsValid() && !t.Withholds(a.Network.ID) {
 				keys = append(keys, addressKey(a.Network.ID, prefix.Addr()))
 			}
 		}

@@ -81,9 +81,9 @@ type topic struct {
 
 // topics contains all labels, in the order of the reference page.
 var topics = []topic{
-	balancingTopic, publishTopic, httpTopic, authTopic, allowTopic, jobsTopic, scaleTopic, moveTopic, volumeTopic,
-	secretTopic, updateTopic, containerTopic, socketTopic, remoteTopic, uiTopic, tunnelTopic, projectTopic,
-	backupTopic, managerTopic,
+	balancingTopic, publishTopic, addressTopic, httpTopic, authTopic, allowTopic, jobsTopic, scaleTopic, moveTopic,
+	volumeTopic, secretTopic, updateTopic, containerTopic, socketTopic, remoteTopic, uiTopic, tunnelTopic,
+	projectTopic, backupTopic, managerTopic,
 }
 
 // byName indexes the declarations. suffixed lists the names that can have a suffix.

@@ -63,9 +63,6 @@ type Device struct {
 	Mapping container.DeviceMapping
 }
 
-// SameDevices reports whether two sets of service labels list the same devices.
-func SameDevices(a, b map[string]string) bool { return Value(a, Devices) == Value(b, Devices) }
-
 func parseDevices(text string) (devices []Device, err error) {
 	seen := map[string]bool{}
 	for part := range strings.SplitSeq(text, ",") {

@@ -137,6 +137,22 @@ var (
 		"Node {node} cannot use direct server return", runDatapath)
 	NetworkSetupFailed = define("network-setup-failed", KindNode, Error, "Node {node} cannot configure its network",
 		runDrift)
+	ParentMissing = define("parent-missing", KindNode, Error, "Node {node} has lost the parent interface of a network",
+		"Restore the interface, or move the tasks with netctl node drain {node}.")
+	LANAddressInUse = define("lan-address-in-use", KindNode, Error,
+		"Another machine uses the address of a task on node {node}",
+		"Remove the address from that machine and from the DHCP range, or set another address in the label "+
+			"shoal.address. If the machine is a node that is down, start its shoald or power it off.")
+	LANGatewaySilent = define("lan-gateway-silent", KindNode, Error,
+		"A task on node {node} cannot verify that its address is free",
+		"Check the node's connection to the LAN, and the network's gateway. If the task's previous node is powered "+
+			"off, drain that node.")
+	OutboundGatewayLost = define("outbound-gateway-lost", KindNode, Error,
+		"Tasks on node {node} have lost their outbound gateway",
+		"Their outbound connections are rejected. Restore the gateway, or change the label shoal.outbound.")
+	OutboundWithoutDNS = define("outbound-without-dns", KindNode, Error,
+		"Tasks on node {node} cannot resolve names through their outbound gateway",
+		"Set the service's DNS servers with docker service update --dns-add, or with dns in its Compose file.")
 	// NetworkRepaired is reported for 10 minutes after a repair.
 	NetworkRepaired = define("network-repaired", KindNode, Notice, "Node {node} repaired its network configuration",
 		"To list the repairs, run netctl drift --healed --node {node}.")
@@ -451,6 +467,8 @@ var (
 		"Run docker volume ls --cluster to see the state of the volumes.")
 	CauseDevice = defineCause("device", "Connect the device to a node, and load its driver with modprobe. A GPU also "+
 		"requires the vendor's CDI file in /etc/cdi. The task then starts automatically.")
+	CauseParent = defineCause("parent-interface", "Connect a node to the network's subnet, or name an interface without "+
+		"an address in the network option parent. The task then starts automatically.")
 	CauseRequirements = defineCause("requirements", "Change the service's requirements, or add a node that meets them.")
 )
 
