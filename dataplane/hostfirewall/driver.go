@@ -1,6 +1,6 @@
 //go:build linux
 
-// Package hostfirewall manages Shoal's firewall and NAT rules in a network namespace. It has four jobs:
+// Package hostfirewall manages Shoal's firewall and NAT rules in a network namespace. It has five jobs:
 //
 //   - Port mapping: published ports, redirects and masquerading (nat.go, snat.go).
 //   - Data path protection: which links lead to networks, and which hosts may send VXLAN (guard.go, forwarded.go).
@@ -8,6 +8,7 @@
 //   - Anti-spoofing: a task can send only from its own addresses (antispoof.go), and can send only replies on the
 //     ingress network (meshfilter.go). The HTTP proxy can connect only to its upstreams (useregress.go).
 //   - Return path: replies are routed back through the node that the client connected to (return.go).
+//   - Outbound gateways: the packets of some tasks leave the cluster only from one address (outbound.go).
 //
 // Most tasks need only a redirect and the return path, which both work without connection tracking (untracked.go).
 //
@@ -91,14 +92,15 @@ type Driver struct {
 // New returns a driver. Call Probe to learn whether the kernel supports it.
 func New() *Driver { return &Driver{} }
 
-// tables returns what each table of the namespace should contain. The first one has the translation.
+// tables returns what each table of the namespace should contain. The first two tables are for outbound gateways and
+// for the other NAT rules. In this order, a repair never masquerades a task that has a gateway.
 func (f Firewall) tables() []netfilter.Table {
 	var redirects []Redirect
 	if f.Untracked {
 		redirects, f = f.Redirects, Firewall{}
 	}
-	return append([]netfilter.Table{natTable(f), redirectTable(redirects), snatTable(f), meshFilterTable(f.MeshFilter),
-		userEgressTable(f.UserEgress), antiSpoofTable(f.BridgePorts, f.EntryPrefix)},
+	return append([]netfilter.Table{outboundTable(f.Outbound), natTable(f), redirectTable(redirects), snatTable(f),
+		meshFilterTable(f.MeshFilter), userEgressTable(f.UserEgress), antiSpoofTable(f.BridgePorts, f.EntryPrefix)},
 		returnTables(f.ReturnPath, f.ReplyOnlyLink)...)
 }
 
@@ -171,14 +173,16 @@ func applyTables(ctx context.Context, f Firewall) (changed int, err error) {
 	}
 	defer c.Close()
 	tables := f.tables()
-	differs, err := write(ctx, c, tables[0])
-	if err != nil {
-		return 0, fmt.Errorf("apply NAT rules in namespace %q: %w", f.Namespace, err)
+	var differs netfilter.Difference
+	for _, t := range tables[:2] {
+		if differs, err = write(ctx, c, t); err != nil {
+			return changed, fmt.Errorf("apply NAT rules in namespace %q: %w", f.Namespace, err)
+		}
+		changed += differs.Len()
 	}
-	changed = differs.Len()
 	// Links may carry loopback addresses only after the table keeps other hosts from them.
-	errs := []error{forgetForwards(f, tables[0], differs), routeLoopback(f)}
-	for _, t := range tables[1:] {
+	errs := []error{forgetForwards(f, tables[1], differs), routeLoopback(f)}
+	for _, t := range tables[2:] {
 		differs, err := write(ctx, c, t)
 		if err != nil {
 			errs = append(errs, fmt.Errorf("apply filter rules in namespace %q: %w", f.Namespace, err))

@@ -64,6 +64,8 @@ type Firewall struct {
 	UserEgress *UserEgress `json:"-"`
 	// LoopbackSNAT is set on the host while the HTTP proxy runs.
 	LoopbackSNAT []LoopbackSNAT `json:"-"`
+	// Outbound is set on a host that has tasks with an outbound gateway, or that can be such a gateway.
+	Outbound *Outbound `json:",omitempty"`
 	// ReturnPath sends replies back through the neighbour that the flow came from; nil leaves them to the
 	// routes.
 	ReturnPath *ReturnPath `json:"Return"`

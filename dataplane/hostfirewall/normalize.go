@@ -34,7 +34,7 @@ func (t Firewall) normalize() (Firewall, error) {
 	if err != nil {
 		return out, err
 	}
-	out.SourceRouted = t.SourceRouted
+	out.SourceRouted, out.Outbound = t.SourceRouted, t.Outbound
 	out.MeshFilter, out.UserEgress, out.LoopbackSNAT = t.MeshFilter, t.UserEgress, t.LoopbackSNAT
 	out.FloatingAddrs, out.RelayedPorts, out.FloatingSNAT = t.FloatingAddrs, t.RelayedPorts, t.FloatingSNAT
 	if err := cmp.Or(checkMeshFilter(t.MeshFilter), checkFloating(t)); err != nil {

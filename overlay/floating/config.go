@@ -1,5 +1,6 @@
 // Package floating elects the holder of a floating address with VRRP version 3 (RFC 9568). It never reads the clock or
-// accesses the kernel: package vrrp sends its packets and assigns the address.
+// accesses the kernel: package vrrp sends its packets and assigns the address. A [Claim] uses the same probes and
+// announcements for the address of a task on a macvlan or ipvlan network.
 //
 // Preemption is always enabled, so priorities express all policy: 250 for the target of a move, 200 for the holder, 150
 // to 100 for backups, 50 and 25 for a degraded holder and backup, 20 and 10 without certificates, and 0 to release. A

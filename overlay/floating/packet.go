@@ -1,6 +1,7 @@
 package floating
 
 import (
+	"cmp"
 	"encoding/binary"
 	"net/netip"
 	"slices"
@@ -92,10 +93,25 @@ func probe(mac MAC, addr netip.Addr) []byte {
 	if addr.Is4() {
 		return arpRequest(mac, netip.IPv4Unspecified(), addr)
 	}
+	return icmpFrame(mac, netip.IPv6Unspecified(), solicitedNode(addr),
+		append([]byte{neighborSolicitation, 7: 0}, addr.AsSlice()...))
+}
+
+func solicitedNode(addr netip.Addr) netip.Addr {
 	b := addr.As16()
-	solicitedNode := netip.AddrFrom16([16]byte{0xff, 2, 11: 1, 0xff, b[13], b[14], b[15]})
-	return icmpFrame(mac, netip.IPv6Unspecified(), solicitedNode,
-		append([]byte{neighborSolicitation, 7: 0}, b[:]...))
+	return netip.AddrFrom16([16]byte{0xff, 2, 11: 1, 0xff, b[13], b[14], b[15]})
+}
+
+// solicitation returns an ARP request or a neighbor solicitation. A link without a source uses a link-local address.
+func solicitation(link Link, addr netip.Addr) []byte {
+	m := link.MAC
+	if addr.Is4() {
+		return arpRequest(m, cmp.Or(link.Source, netip.AddrFrom4([4]byte{169, 254, 1 + m[4]%254, m[5]})), addr)
+	}
+	const sourceMACOption = 1
+	linkLocal := netip.AddrFrom16([16]byte{0xfe, 0x80, 8: m[0] ^ 2, m[1], m[2], 0xff, 0xfe, m[3], m[4], m[5]})
+	return icmpFrame(m, cmp.Or(link.Source, linkLocal), solicitedNode(addr),
+		slices.Concat([]byte{neighborSolicitation, 7: 0}, addr.AsSlice(), []byte{sourceMACOption, 1}, m[:]))
 }
 
 func arpRequest(mac MAC, sender, target netip.Addr) []byte {

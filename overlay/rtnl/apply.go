@@ -300,6 +300,9 @@ func (k *Kernel) setLink(s *nsConn, o vxlan.SetLink, index int) error {
 			return err
 		}
 	}
+	if o.Down {
+		return s.netlink.LinkSetDown(link)
+	}
 	if o.Up {
 		return s.explainPortInUse(o.Name, s.netlink.LinkSetUp(link))
 	}

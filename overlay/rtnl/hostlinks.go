@@ -51,7 +51,7 @@ func isFloating(a netlink.Addr) bool {
 	return a.Flags&unix.IFA_F_PERMANENT == 0 && vxlan.IsFloating(Prefix(a.IPNet), uint32(a.ValidLft))
 }
 
-// HostLinks returns the links of the node's own namespace, without floating addresses.
+// HostLinks returns the links of the node's own namespace, without floating addresses and host devices.
 func (k *Kernel) HostLinks() (vxlan.HostLinks, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -106,10 +106,14 @@ func (k *Kernel) HostLinks() (vxlan.HostLinks, error) {
 	out := make(vxlan.HostLinks, 0, len(links))
 	for _, link := range links {
 		a := link.Attrs()
+		if vxlan.IsHostDevice(link.Type(), a.Name) {
+			continue
+		}
 		out = append(out, vxlan.HostLink{
 			Name: a.Name, MTU: min(a.MTU, maxMTU), Up: a.Flags&net.FlagUp != 0, Loopback: a.Flags&net.FlagLoopback != 0,
 			Ethernet: a.EncapType == encapEthernet, Layer3: a.EncapType == encapNone,
 			DefaultRoute: outward[a.Index], Inner: inner[a.Index],
+			Carrier: a.RawFlags&unix.IFF_RUNNING != 0, Port: a.MasterIndex != 0, MAC: a.HardwareAddr.String(),
 			IngressFilter: filtered[a.Index] && s.hasForeignFilter(link, netlink.HANDLE_MIN_INGRESS),
 			EgressFilter:  filtered[a.Index] && s.hasForeignFilter(link, netlink.HANDLE_MIN_EGRESS),
 			Queue:         queued[a.Index],

@@ -18,8 +18,11 @@ type HostRouting struct {
 	Mark uint32
 }
 
-// owns recognizes the two forms of Shoal's rules. The protocol is not enough, because Cilium uses the same.
+// owns recognizes the three forms of Shoal's rules. The protocol is not enough, because Cilium uses the same.
 func (h HostRouting) owns(r netlink.Rule) bool {
+	if r.Protocol == unix.RTPROT_KERNEL && vxlan.IsOutboundTable(uint32(r.Table)) {
+		return true
+	}
 	keepsSubnet := r.Dst != nil && r.Mark == 0 && r.Table == unix.RT_TABLE_MAIN && r.SuppressPrefixlen == 0
 	return r.Protocol == unix.RTPROT_KERNEL && r.Src == nil && (keepsSubnet || r.Mark&^0xffff == h.Mark)
 }
@@ -107,6 +110,9 @@ func hostRule(r vxlan.HostRoutingRule) *netlink.Rule {
 	out.Table, out.Mark, out.SuppressPrefixlen = int(r.Table), r.Mark, r.SuppressedBelow-1
 	if r.Six {
 		out.Family = netlink.FAMILY_V6
+	}
+	if r.From.IsValid() {
+		out.Src = ipnet(r.From)
 	}
 	if r.To.IsValid() {
 		out.Dst = ipnet(r.To)

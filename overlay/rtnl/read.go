@@ -4,8 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/vishvananda/netlink"
@@ -29,9 +31,7 @@ func (k *Kernel) read(path string, of place) (vxlan.Namespace, bool, error) {
 	if of.kind != sandbox {
 		steps = append(steps, r.readPorts, r.readForward)
 	}
-	if of.kind != host {
-		steps = append(steps, r.readNeighbors)
-	}
+	steps = append(steps, func() error { return r.readNeighbors(of) })
 	for _, step := range steps {
 		if err := step(); err != nil {
 			return vxlan.Namespace{}, false, err
@@ -292,14 +292,21 @@ func (r *reader) readForward() error {
 	return nil
 }
 
-func (r *reader) readNeighbors() error {
+func (r *reader) readNeighbors(of place) error {
+	hasEntries := func(l *vxlan.Link) bool {
+		return l != nil && (l.Kind == vxlan.KindVXLAN || vxlan.IsSubinterface(l.Kind) ||
+			l.Kind == vxlan.KindVeth && of.kind != host)
+	}
+	if !slices.ContainsFunc(slices.Collect(maps.Values(r.links)), hasEntries) {
+		return nil
+	}
 	entries, err := r.neighbors(unix.AF_UNSPEC)
 	if err != nil {
 		return err
 	}
 	for _, e := range entries {
 		l := r.links[e.LinkIndex]
-		if l != nil && (l.Kind == vxlan.KindVXLAN || l.Kind == vxlan.KindVeth) && e.State&netlink.NUD_PERMANENT != 0 {
+		if hasEntries(l) && e.State&netlink.NUD_PERMANENT != 0 {
 			l.Neighbors = append(l.Neighbors, vxlan.Neighbor{Addr: addr(e.IP), MAC: e.HardwareAddr.String()})
 		}
 	}

@@ -60,6 +60,11 @@ func (k *Kernel) addSubinterface(o vxlan.AddSubinterface) error {
 	if err != nil {
 		return err
 	}
+	if o.Namespace == "" { // with the parent's address, it must not respond to the LAN, or attract mDNS servers
+		if err := errors.Join(to.netlink.LinkSetARPOff(made), to.netlink.LinkSetMulticastOff(made)); err != nil {
+			return errors.Join(err, to.netlink.LinkDel(made))
+		}
+	}
 	return to.netlink.LinkSetName(made, o.Name)
 }
 

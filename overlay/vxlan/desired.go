@@ -20,6 +20,8 @@ type wantedLink struct {
 	sysctls map[string]string // as in Interface
 	// inSandbox is set for a task's interface.
 	inSandbox bool
+	// guarded is set if another process enables the link.
+	guarded bool
 }
 
 // wantedNamespace is a wanted namespace.
@@ -85,6 +87,9 @@ func (w *desired) host(d Desired) {
 		w.bridges[b.Name] = b
 		w.add(&wantedLink{LinkID: LinkID{"", b.Name},
 			Link: Link{Kind: KindBridge, MTU: b.MTU, MAC: b.MAC, Addrs: b.Addrs}})
+	}
+	for _, h := range d.HostDevices {
+		w.add(&wantedLink{LinkID: LinkID{"", h.Name}, Link: h.Link, sub: h.Sub, sysctls: h.Sysctls})
 	}
 	if d.Gateway != nil {
 		w.bridges[""] = *d.Gateway
@@ -225,7 +230,7 @@ func (w *desired) sandbox(s Sandbox, masters map[string]LinkID) {
 	w.add(&wantedLink{LinkID: LinkID{s.Namespace, "lo"}, Link: Link{Kind: KindLoopback}})
 	for _, iface := range s.Interfaces {
 		inner := &wantedLink{LinkID: LinkID{s.Namespace, iface.Name}, sub: iface.Sub, sysctls: iface.Sysctls,
-			inSandbox: true}
+			inSandbox: true, guarded: iface.LAN != ""}
 		inner.Link = Link{
 			Kind: KindVeth, MTU: iface.MTU, MAC: iface.MAC, Addrs: iface.Addrs, Routes: routes(s.Routes, iface.Name),
 			Neighbors: neighbors(iface.Neighbors),

@@ -16,6 +16,9 @@ type HostLink struct {
 	Ethernet     bool // its frames have an Ethernet header
 	Layer3       bool // its packets have no link layer header, as on WireGuard and TUN devices
 	DefaultRoute bool
+	Carrier      bool // it is up, and can send
+	Port         bool // it belongs to a bridge or a bond
+	MAC          string
 	// Inner is set for a bridge that has no port to the outside, such as docker0: only containers or virtual machines
 	// of this host reach its addresses.
 	Inner bool

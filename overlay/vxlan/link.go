@@ -87,6 +87,9 @@ func (p *planner) adjust(w *wantedLink, have Link) {
 		p.do(SetPort{w.LinkID, w.Port})
 	}
 	p.addrs(w, have)
+	if !have.Up && w.guarded {
+		return
+	}
 	if !have.Up {
 		p.setLink(SetLink{LinkID: w.LinkID, Up: true})
 	}
@@ -102,6 +105,10 @@ func (p *planner) adjust(w *wantedLink, have Link) {
 		if !slices.Contains(have.Neighbors, n) {
 			p.do(Set{w.LinkID, n})
 		}
+	}
+	if IsHostDevice(w.Kind, w.Name) {
+		difference(w.Neighbors, have.Neighbors, func(n Neighbor) netip.Addr { return n.Addr },
+			func(Neighbor) {}, func(n Neighbor) { p.last = append(p.last, Del{w.LinkID, n}) })
 	}
 }
 
@@ -254,7 +261,7 @@ func (p *planner) routes() {
 		}
 		for _, route := range w.Routes {
 			wanted[routeKey{w.Namespace, route.Dst, route.Table}] = true
-			if !p.unreachable(w) && !slices.Contains(have, route) {
+			if !p.unreachable(w) && (!w.guarded || p.have[w.LinkID].Up) && !slices.Contains(have, route) {
 				p.do(Set{w.LinkID, route})
 			}
 		}

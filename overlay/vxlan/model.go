@@ -38,6 +38,8 @@ type Desired struct {
 	Bridges   []Gateway `json:",omitempty"`
 	Networks  []Network
 	Sandboxes []Sandbox
+	// HostDevices are the host's own interfaces to outbound gateways, and to tasks on macvlan and ipvlan networks.
+	HostDevices []HostDevice `json:",omitempty"`
 	// WireGuard is the namespace that holds the sockets of encrypted networks.
 	WireGuard wireguard.Desired
 	// EarlyDemux is set if the kernel may look sockets up before it has translated a packet's addresses, in tasks with
@@ -49,6 +51,7 @@ type Desired struct {
 func (d Desired) SameLinks(o Desired) bool {
 	return d.EarlyDemux == o.EarlyDemux && reflect.DeepEqual(d.Gateway, o.Gateway) &&
 		reflect.DeepEqual(d.Bridges, o.Bridges) && reflect.DeepEqual(d.Sandboxes, o.Sandboxes) &&
+		reflect.DeepEqual(d.HostDevices, o.HostDevices) &&
 		slices.EqualFunc(d.Networks, o.Networks, func(x, y Network) bool {
 			x.Peers, y.Peers = nil, nil
 			return reflect.DeepEqual(x, y)
@@ -192,7 +195,10 @@ type Interface struct {
 	// Bridge is the name of one of Desired.Bridges, "" for an overlay network and for the gateway bridge.
 	Bridge string `json:",omitempty"`
 	// Sub is set for an interface that is on no bridge, but on the segment of one of the host's links.
-	Sub   Subinterface `json:",omitzero"`
+	Sub Subinterface `json:",omitzero"`
+	// LAN is the ID of a macvlan or ipvlan network of the cluster. Such an interface is guarded: Plan creates it, but
+	// never enables it. See Sandbox.Switch.
+	LAN   string `json:",omitempty"`
 	MAC   string
 	Addrs []netip.Prefix
 	MTU   int

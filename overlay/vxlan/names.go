@@ -83,9 +83,9 @@ func OwnsHostLink(kind, name string) bool {
 	case KindVeth:
 		return hostPort.MatchString(name)
 	case KindVXLAN:
-		return tunnelLink.MatchString(name)
+		return tunnelLink.MatchString(name) || IsHostDevice(kind, name)
 	}
-	return false
+	return IsHostDevice(kind, name)
 }
 
 // OwnsOverlayLink reports whether a link of an overlay namespace is Shoal's. That is every kind that Plan creates,

@@ -65,13 +65,14 @@ type AddSubinterface struct {
 	Subinterface
 }
 
-// SetLink changes the fields that are not zero. It cannot set a link down.
+// SetLink changes the fields that are not zero.
 type SetLink struct {
 	LinkID
 	MTU    int
 	MAC    string
 	Master string
 	Up     bool
+	Down   bool
 }
 
 // SetSoftwareChecksums makes the kernel fill in the checksums of packets on a vxlan link.
@@ -201,6 +202,9 @@ func (o SetLink) String() string {
 	}
 	if o.Up {
 		words = append(words, "up")
+	}
+	if o.Down {
+		words = append(words, "down")
 	}
 	return in(o.Namespace, words...)
 }

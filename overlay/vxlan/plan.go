@@ -240,7 +240,7 @@ func (p *planner) unreachable(w *wantedLink) bool {
 func (p *planner) removeLinks() {
 	for _, at := range p.sorted() {
 		if p.desired.byName[at] == nil && p.have[at].Kind != KindLoopback &&
-			p.mayDelete(at.Namespace, p.have[at].Kind) {
+			p.mayDelete(at, p.have[at].Kind) {
 			p.last = append(p.last, DelLink{at})
 		}
 	}
@@ -248,9 +248,10 @@ func (p *planner) removeLinks() {
 
 // mayDelete reports whether the plan may delete unwanted links of a namespace. It may not in a sandbox that is not in
 // desired, because the agent deletes that.
-func (p *planner) mayDelete(path, kind string) bool {
+func (p *planner) mayDelete(at LinkID, kind string) bool {
+	path := at.Namespace
 	if path == "" {
-		return kind != KindVXLAN
+		return kind != KindVXLAN || at.Name == OutboundLink
 	}
 	return p.actual.Namespaces[path].Overlay ||
 		slices.ContainsFunc(p.desired.spaces, func(s wantedNamespace) bool { return s.path == path })

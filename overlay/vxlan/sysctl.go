@@ -51,7 +51,7 @@ func needsForwarding(d Desired) bool {
 			return true
 		}
 	}
-	return len(d.hostBridges()) > 0
+	return len(d.hostBridges()) > 0 || d.routesOutbound(netip.Addr.Is4)
 }
 
 // forwarding returns the settings that make the node forward packets of its tasks, and remember their flows. It enables
@@ -72,7 +72,7 @@ func forwarding(d Desired) []SetSysctl {
 	if slices.ContainsFunc(d.hostBridges(), func(b Gateway) bool { return b.Counted }) {
 		out = append(out, SetSysctl{Key: conntrackAcct, Value: "1"})
 	}
-	if six {
+	if six || d.routesOutbound(netip.Addr.Is6) {
 		out = append(out, SetSysctl{Key: Forwarding6, Value: "1"})
 	}
 	return out

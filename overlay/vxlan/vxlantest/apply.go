@@ -153,7 +153,7 @@ func (k *Kernel) setLink(o vxlan.SetLink) error {
 			return fmt.Errorf("port %d of %q is taken by %q: %w", l.Tunnel.Port, l.Name, other.Name, fs.ErrExist)
 		}
 	}
-	l.Up = l.Up || o.Up
+	l.Up = (l.Up || o.Up) && !o.Down
 	return nil
 }
 
