@@ -38,6 +38,9 @@ type Network interface {
 	// Connect creates the task's namespace and connects it; when it returns, names and balancers work inside. It
 	// returns the namespace's path, "" for a task in the node's own network, which needs no namespace.
 	Connect(ctx context.Context, task *api.Task) (namespace string, err error)
+	// AwaitLAN waits until a connected task may use its addresses on macvlan and ipvlan networks. It calls waiting with
+	// the reason for a long wait.
+	AwaitLAN(ctx context.Context, task *api.Task, waiting func(reason string)) error
 	// CheckHostPorts returns an error if another program of the host has one of the task's host-mode ports.
 	CheckHostPorts(task *api.Task) error
 	// SetLive opens the task's host-mode ports, or closes them.

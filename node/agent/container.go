@@ -179,7 +179,8 @@ func (w *taskRunner) endpoint(t *api.Task) endpoint.Value {
 		for _, p := range plan.EnabledAddrs(t, w.a.cfg.Self.SupportedAddrs(a.Addresses)) {
 			at.Addrs = append(at.Addrs, p.Addr())
 		}
-		if len(at.Addrs) > 0 && !api.IsLocalNetwork(&a.Network) { // no other node has such a network
+		// No other node has a local network.
+		if len(at.Addrs) > 0 && !api.IsLocalNetwork(&a.Network) && !t.Withholds(a.Network.ID) {
 			at.MAC = plan.MAC(at.Addrs[0])
 			v.Attachments = append(v.Attachments, at)
 		}

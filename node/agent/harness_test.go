@@ -105,6 +105,10 @@ func (n *network) Connect(ctx context.Context, t *api.Task) (string, error) {
 	return "/run/ns/task-" + t.ID, nil
 }
 
+func (n *network) AwaitLAN(context.Context, *api.Task, func(string)) error {
+	return errors.New("the fake network has no LAN")
+}
+
 func (n *network) CheckHostPorts(*api.Task) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()

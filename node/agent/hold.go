@@ -96,6 +96,9 @@ func (w *taskRunner) endHold(ctx context.Context, helpers *sync.WaitGroup, t *ap
 
 // expireHold removes a task that still holds connections from the load balancers.
 func (w *taskRunner) expireHold(t *api.Task) {
+	if now, _ := w.current(); now != nil && w.status().State == swarm.TaskStateStarting {
+		t = now // it has taken its service's addresses
+	}
 	v := w.endpoint(t)
 	w.publishing.Lock()
 	defer w.publishing.Unlock()

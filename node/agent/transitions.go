@@ -37,6 +37,7 @@ func (w *taskRunner) prepare(ctx context.Context, t *api.Task) {
 	if api.Rank(w.status().State) < api.Rank(swarm.TaskStatePreparing) { // after a restart the state may be higher
 		w.advance(swarm.TaskStatePreparing, "preparing")
 	}
+	t = withholding(t, anyNetwork) // until takeAddresses
 	err := w.interruptible(ctx, func(ctx context.Context) error {
 		if err := w.createContainer(ctx, t, auth); err != nil {
 			return err
@@ -121,7 +122,7 @@ func (w *taskRunner) start(ctx context.Context, t *api.Task) {
 		w.fail(swarm.TaskStateRejected, err)
 		return
 	}
-	if !w.makePending(ctx, t) || !w.awaitClient(ctx, t) {
+	if !w.takeAddresses(ctx, t) || !w.makePending(ctx, t) || !w.awaitClient(ctx, t) {
 		return
 	}
 	var done func()

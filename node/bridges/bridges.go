@@ -70,7 +70,7 @@ func (u InUse) check(n *api.Network) error {
 				"--gateway-subnet", n.Spec.Name, c.Subnet, u.Gateway)
 		}
 	}
-	if d := n.Spec.DriverConfiguration; d != nil && api.HasParent(d.Name) {
+	if d := n.Spec.DriverConfiguration; d != nil && (api.HasParent(d.Name) || d.Name == api.DriverConfigOnly) {
 		return nil
 	}
 	for _, addr := range slices.SortedFunc(maps.Keys(u.Hosts), netip.Addr.Compare) {
@@ -201,6 +201,9 @@ func (s *Store) Create(n *api.Network) error {
 		if other.Spec.Name == n.Spec.Name {
 			return api.Errorf(api.Conflict, "network with name %s already exists", n.Spec.Name)
 		}
+		if api.IsConfigOnly(other) {
+			continue
+		}
 		if d := n.Spec.DriverConfiguration; d != nil && excludes(*d, other.DriverState) {
 			return api.Errorf(api.Conflict, "the %s network %s already uses the parent interface %s, and a parent "+
 				"supports only one driver and one ipvlan mode: use the same driver and mode, or another parent",
@@ -218,9 +221,16 @@ func (s *Store) Create(n *api.Network) error {
 	case len(s.cfg.Pools) == 0:
 		routes = append(routes, usualSubnet)
 	}
+	configOnly := cmp.Or(n.Spec.DriverConfiguration, &swarm.Driver{}).Name == api.DriverConfigOnly
+	if configOnly {
+		taken = nil // it reserves no subnet
+	}
 	configs, err := alloc.LocalSubnets(n, s.cfg.Pools, taken, routes)
 	if err = cmp.Or(err, used.check(n)); err != nil {
 		return err
+	}
+	if configOnly {
+		configs = n.Spec.IPAMOptions.Configs // without a default gateway, which would hide that of another node
 	}
 	n.CreatedAt, n.Spec.Scope, n.DriverState.Name = time.Now(), api.ScopeLocal, api.DriverBridge
 	n.IPAMOptions = &swarm.IPAMOptions{Driver: swarm.Driver{Name: "default"}, Configs: configs}

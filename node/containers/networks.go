@@ -63,6 +63,10 @@ func (s *Store) resolveLocal(ctx context.Context, n *Network) (name string, err 
 	if err != nil {
 		return "", api.Errorf(api.Invalid, "%w", err)
 	}
+	if api.IsConfigOnly(bridge) {
+		return "", api.Errorf(api.Invalid, "network %s is config-only: use a network that was created with "+
+			"--config-from", bridge.Spec.Name)
+	}
 	if n.MAC != "" && bridge.DriverState.Name == api.DriverIPvlan {
 		return "", api.Errorf(api.Invalid, "containers on the ipvlan network %s share the MAC address of the parent "+
 			"interface: remove --mac-address, or use macvlan", bridge.Spec.Name)

@@ -1,12 +1,16 @@
 package daemon
 
 import (
+	"context"
 	"path/filepath"
+	"time"
 
 	"shoal/control/api"
+	"shoal/internal/wait"
 	"shoal/node/addresses"
 	"shoal/node/agent"
 	"shoal/node/vrrp"
+	"shoal/overlay/rtnl"
 )
 
 // newVRRP returns the client for the node's VRRP process, or nil if the node's kernel is simulated.
@@ -28,6 +32,15 @@ func (d *Daemon) releaseAddresses() error {
 	}
 	defer client.Close()
 	return client.Apply(nil)
+}
+
+// publishHeldAddresses tells the other nodes about each change of the node's floating addresses, until ctx ends.
+func (n *member) publishHeldAddresses(ctx context.Context) {
+	for range (wait.Backoff{Min: 100 * time.Millisecond, Max: time.Second}).Attempts(ctx) {
+		if err := rtnl.WatchFloating(ctx, n.SetHeld); err != nil && ctx.Err() == nil {
+			n.d.cfg.Logger.Warn("failed to watch the floating addresses, retrying", "error", err)
+		}
+	}
 }
 
 // addressSource implements addresses.Cluster.

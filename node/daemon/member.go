@@ -82,6 +82,9 @@ func (n *member) Start(ctx context.Context, run func(func())) {
 	n.d.running.Store(&running{agent: a, syncer: n.Syncer(), discovery: n.Discovery, meter: n.meter})
 	a.Refresh() // a container may have started since the agent has looked
 	run(func() { n.Run(ctx, n.prober.Run) })
+	if n.vrrp != nil {
+		run(func() { n.publishHeldAddresses(ctx) })
+	}
 	run(func() { a.WatchPaths(ctx, n.d.volumes.PathInventory) })
 	run(func() { n.runStandbys(ctx) })
 	run(func() { n.keys.retry(ctx, n.Syncer().Trigger, n.d.cfg.Logger) })
@@ -161,6 +164,7 @@ func (n *member) Describe(r *api.NodeReport) {
 		r.Addresses = n.candidate.Report()
 	}
 	r.Paths, r.OutdatedVolumes = n.agent.Paths(), n.agent.OutdatedVolumes()
+	r.LAN, r.DNSServers = n.Syncer().LANReport(), n.d.files.upstreams()
 	if n.d.host.DevicePaths != nil {
 		r.DevicePaths = n.d.host.DevicePaths()
 	}
@@ -272,7 +276,7 @@ func (n *member) newMembership() (err error) {
 	}
 	if n.vrrp = n.d.newVRRP(); n.vrrp != nil {
 		n.candidate = addresses.New(addressSource{n}, n.vrrp)
-		drivers.Floating = n.candidate
+		drivers.Floating, drivers.Claims = n.candidate, n.vrrp
 	}
 	n.Discovery, err = discovery.New(discovery.Config{
 		Self: n.self, Hostname: n.d.cfg.Hostname, Epoch: n.cfg.State.Epoch, Key: n.cfg.EndpointKey, Dir: dir,

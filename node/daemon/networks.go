@@ -86,7 +86,7 @@ func (l localNetworks) Create(ctx context.Context, n *api.Network) error {
 		}
 		why = r.syncer.Self().NoIPv6 // the host routes nothing for it
 	}
-	if why != "" && n.Spec.IPv6Enabled {
+	if why != "" && n.Spec.IPv6Enabled && driver.Name != api.DriverConfigOnly {
 		return api.Errorf(api.Invalid, "network %s cannot have IPv6: %s", n.Spec.Name, why)
 	}
 	if err := l.d.bridges.Create(n); err != nil {
@@ -96,6 +96,7 @@ func (l localNetworks) Create(ctx context.Context, n *api.Network) error {
 		defer r.syncer.Trigger()
 		return errors.Join(err, l.d.bridges.Remove(n.ID))
 	}
+	l.d.requestReport() // it lists the config-only networks
 	l.d.emitNetwork(events.ActionCreate, n.ID, map[string]string{"name": n.Spec.Name, "type": n.DriverState.Name})
 	return nil
 }

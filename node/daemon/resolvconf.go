@@ -40,6 +40,25 @@ func (h *hostFiles) read() (conf resolvconf.Config, text string) {
 	return h.conf, h.text
 }
 
+// resolvedUpstreams is the file in which systemd-resolved lists the servers behind its local stub.
+const resolvedUpstreams = "/run/systemd/resolve/resolv.conf"
+
+// upstreams returns the host's DNS servers that the tasks of other nodes can reach through this node.
+func (h *hostFiles) upstreams() (out []netip.Addr) {
+	conf, _ := h.read()
+	if slices.Contains(conf.Servers, netip.AddrFrom4([4]byte{127, 0, 0, 53})) {
+		if raw, err := os.ReadFile(resolvedUpstreams); err == nil {
+			conf = resolvconf.Parse(string(raw))
+		}
+	}
+	for _, server := range conf.Targets() {
+		if server.Addr().IsGlobalUnicast() || server.Addr().Is4() && server.Addr().IsLinkLocalUnicast() {
+			out = append(out, server.Addr())
+		}
+	}
+	return out
+}
+
 // ownDNS returns the task's DNS settings. Each list that the task does not set comes from the daemon's options.
 func (h *hostFiles) ownDNS(t *api.Task) resolvconf.Config {
 	out := h.dns

@@ -11,8 +11,10 @@ import (
 	"crypto/ed25519"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"os"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -74,6 +76,9 @@ type Discovery struct {
 	// restored is closed once the records of the tasks that survived an earlier run are published.
 	restored chan struct{}
 	missed   missed
+	// held contains the floating addresses that the node holds. selfMu guards it, and orders the node's own records.
+	selfMu sync.Mutex
+	held   []netip.Addr
 }
 
 // New creates the table and the syncer, and loads the endpoint records that an earlier run saved. Start and Run start
@@ -88,6 +93,7 @@ func New(cfg Config) (*Discovery, error) {
 	f := cfg.Syncer
 	f.Dir, f.Self, f.Logger, f.Source = cfg.Dir, cfg.Self, cfg.Logger, p
 	f.Overloaded = func() bool { return p.gossip.IsCongested() } // steps run only after Start
+	f.Responds = func(id string) bool { return p.Liveness(id).MachineResponds() }
 	var err error
 	if p.syncer, err = netsync.New(f); err != nil {
 		return nil, err
@@ -140,13 +146,27 @@ func (p *Discovery) SetAgent(a *agent.Agent) {
 	}
 }
 
+// SetHeld tells the other nodes which floating addresses this node holds, so that they find their outbound gateways.
+func (p *Discovery) SetHeld(addrs []netip.Addr) {
+	p.selfMu.Lock()
+	p.held = addrs
+	p.selfMu.Unlock()
+	p.publishSelf()
+	p.syncer.Trigger()
+}
+
 // publishSelf publishes the node's own record, with the addresses of its ingress namespace.
 func (p *Discovery) publishSelf() {
+	p.selfMu.Lock()
+	defer p.selfMu.Unlock()
 	self := p.cfg.Self
 	v := endpoint.Value{State: endpoint.Ready, Hostname: p.cfg.Hostname, VTEP: self.VTEP,
 		RequiresSNAT: self.RequiresSNAT}
 	if ingress := p.ingress(); ingress != nil {
 		v.Attachments = []endpoint.Attachment{self.MeshAttachment(ingress)}
+	}
+	if len(p.held) > 0 {
+		v.Attachments = append(v.Attachments, endpoint.Attachment{NetworkID: netsync.HeldAddrs, Addrs: p.held})
 	}
 	before := p.table.At()
 	if r := p.table.Set(endpoint.NodeKey, v); before.Before(r.At()) {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"shoal/control/api"
 	"shoal/control/api/problem"
@@ -50,7 +51,7 @@ func (s *Syncer) input(v *endpoint.View) plan.Input {
 	in.Encryption.Live = s.livePeers
 	for _, id := range slices.Sorted(maps.Keys(s.locals)) {
 		l := s.locals[id].Local
-		l.SelfManaged = s.selfManaged[l.Namespace]
+		l.SelfManaged, l.LANBlocked = s.selfManaged[l.Namespace], s.lan.blocked[id]
 		in.Local = append(in.Local, l)
 	}
 	return in
@@ -61,6 +62,9 @@ func (s *Syncer) input(v *endpoint.View) plan.Input {
 func (s *Syncer) compile(view *endpoint.View) plan.Output {
 	in, p := s.input(view), &s.planned
 	in.RemovedServices = s.lastServices.update(in)
+	if in.Unresponsive = s.unresponsiveGateways(time.Now(), view); len(in.Floating) > 0 {
+		in.Holders = s.gateways.holdersOf(time.Now(), view)
+	}
 	var out plan.Output
 	updated := p.view != nil
 	if updated {

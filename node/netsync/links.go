@@ -7,6 +7,7 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"time"
 
 	"shoal/dataplane/lb"
 	"shoal/overlay/vxlan"
@@ -68,6 +69,9 @@ func (s *Syncer) compareOverlay(ctx context.Context, desired vxlan.Desired, befo
 	for _, op := range ops {
 		if add, ok := op.(vxlan.AddNamespace); ok {
 			s.forget(add.Path) // the new namespace is empty
+		}
+		if add, ok := op.(vxlan.AddSubinterface); ok {
+			s.lan.created[add.LinkID] = time.Now().UnixNano()
 		}
 		for _, path := range vxlan.AffectedNamespaces(op) {
 			delete(s.applied.verified, path)

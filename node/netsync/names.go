@@ -42,6 +42,7 @@ func (s *Syncer) openNameServers(ctx context.Context, wired []plan.Local, full b
 		}
 		desired := s.nameServer(l)
 		desired.Policy = s.namePolicy(out, l.Task)
+		routeDNS(&desired, out.OutboundOf(l.Task.ID))
 		verify := full && s.suspects.has(l.Namespace)
 		if !verify && l.DNSPort != 0 && reflect.DeepEqual(l.dnsConfig, desired) {
 			continue

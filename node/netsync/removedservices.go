@@ -15,9 +15,9 @@ import (
 	"shoal/node/plan"
 )
 
-// lastServices remembers the services of local tasks with a policy. A removed service disappears from the assignments
-// while its tasks are still stopping, and its policy must hold until they have stopped. A cache file covers a restart
-// of the daemon in that time. Only the step uses the type.
+// lastServices remembers the services of local tasks with a policy or an outbound gateway. A removed service disappears
+// from the assignments while its tasks are still stopping, and both must apply until they have stopped. A cache file
+// covers a restart of the daemon in that time. Only the step uses the type.
 type lastServices struct {
 	path    string
 	byID    map[string]*api.Service
@@ -45,7 +45,7 @@ func (l *lastServices) update(in plan.Input) (removed map[string]*api.Service) {
 			func(s *api.Service, id string) int { return cmp.Compare(s.ID, id) })
 		switch {
 		case exists &&
-			(defaults || labels.HasAllow(in.Services[at].Spec.Labels) || labels.HasAllow(local.Task.ServiceLabels)):
+			(defaults || restricts(in.Services[at].Spec.Labels) || restricts(local.Task.ServiceLabels)):
 			next[id] = in.Services[at]
 		case !exists && l.byID[id] != nil:
 			if removed == nil {
@@ -57,6 +57,8 @@ func (l *lastServices) update(in plan.Input) (removed map[string]*api.Service) {
 	l.byID, l.unsaved = next, l.unsaved || !maps.Equal(l.byID, next)
 	return removed
 }
+
+func restricts(set map[string]string) bool { return labels.HasAllow(set) || set[labels.Outbound] != "" }
 
 func (l *lastServices) save() error {
 	if !l.unsaved {

@@ -58,12 +58,14 @@ func (s *Syncer) step(ctx context.Context) error {
 	s.noteFailedNodes(view)
 	relaysErr := newNamespaceError(s.relays.Apply(out.Relays))
 	s.holdPorts(full)
-	rulesErr := errors.Join(newNamespaceError(s.applyHostRouting(out.Firewalls[0])), s.applyHostRules(ctx, out))
+	rulesErr := errors.Join(newNamespaceError(s.applyHostRouting(out.Firewalls[0])), s.applyHostRules(ctx, out),
+		s.finishOutbound(out))
 	fastErr := s.applyFastPath(ctx, out) // frames that the programs do not know yet take the way over the bridge
 	s.leaseMesh(out)
 	proxyErr := s.applyProxy(out) // the firewall must allow an upstream before the proxy uses it
 	namesErr := s.applyNames(ctx, out.Zone, full)
-	floatingErr := s.applyFloating(out)
+	s.setClaims(out, view)
+	floatingErr := errors.Join(s.applyFloating(out), s.checkLAN())
 	s.applied.dropRemoved(out)
 	if full {
 		s.reportOverlaps(out)
@@ -111,7 +113,7 @@ func (s *Syncer) readHostLinks() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	self := &s.cfg.Self
-	self.Addrs, self.SourceRouted = addrs, s.hostSettings().SourceRouted()
+	self.Addrs, self.SourceRouted, self.Parents = addrs, s.hostSettings().SourceRouted(), plan.ParentsOf(links)
 	self.DetectTunnel(links)
 	if pathErr == nil {
 		self.MTU, self.GatewayMTU = path, egress

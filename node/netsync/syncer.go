@@ -37,7 +37,7 @@
 //  5. Update the egress rules of network policy, and close the connections that the new rules deny.
 //  6. Update NAT rules, load balancers and the eBPF datapath.
 //  7. Update the HTTP proxy and DNS records.
-//  8. Join the elections for floating addresses, whose firewall rules now exist.
+//  8. Join the elections for floating addresses, whose firewall rules now exist, and claim the LAN addresses of tasks.
 package netsync
 
 import (
@@ -117,7 +117,8 @@ type Source interface {
 }
 
 // Config of a Syncer. These fields are optional: Bridges, HostLinks, HostRouting, HostRules, Encryption, Namespaces,
-// Monitor, PortHolder, DeleteUnanswered, Policies, Proxy, HTTP, Floating, DNSSettings, Report, Programmed and Resync.
+// Monitor, PortHolder, DeleteUnanswered, DeleteFlows, Policies, Proxy, HTTP, Floating, Claims, Responds, DNSSettings,
+// Report, Programmed and Resync.
 type Config struct {
 	Dir     string // the syncer's own directory
 	Self    plan.Self
@@ -150,12 +151,18 @@ type Config struct {
 	PortHolder PortHolder
 	// DeleteUnanswered defaults to netfilter.DeleteUnanswered for the kernel's namespaces.
 	DeleteUnanswered func(namespace string, match func(netfilter.Flow) bool) error
-	Names            Names
+	// DeleteFlows defaults to netfilter.DeleteFlows likewise.
+	DeleteFlows func(namespace string, match func(netfilter.Flow) bool) (int, error)
+	Names       Names
 	// Proxy is nil on a simulated node. HTTP is nil outside a cluster.
 	Proxy Proxy
 	HTTP  HTTPSource
 	// Floating is nil outside a cluster and on a simulated node.
 	Floating Floating
+	// Claims is set together with Floating.
+	Claims Claims
+	// Responds reports whether the machine of a silent node still responds, and sends it another ping.
+	Responds func(nodeID string) bool
 	// DNSSettings returns how the name server answers a task, apart from the task's networks. If nil, no task has DNS
 	// settings.
 	DNSSettings func(t *api.Task) server.Task
@@ -213,6 +220,8 @@ type Syncer struct {
 	hostRules    hostRules
 	lastServices *lastServices
 	failedNodes  map[string]bool
+	lan          lanState
+	gateways     gateways
 
 	// nodeFailed receives a value when a node has become unreachable.
 	nodeFailed chan struct{}
@@ -243,7 +252,7 @@ func New(cfg Config) (*Syncer, error) {
 	}
 	if cfg.Namespaces == nil {
 		cfg.Namespaces, cfg.Monitor, cfg.PortHolder = kernelNamespaces{}, &nsmonitor.Monitor{}, &porthold.Set{}
-		cfg.DeleteUnanswered = netfilter.DeleteUnanswered
+		cfg.DeleteUnanswered, cfg.DeleteFlows = netfilter.DeleteUnanswered, netfilter.DeleteFlows
 	}
 	if cfg.Encryption == nil {
 		cfg.Encryption = func() plan.Encryption { return plan.Encryption{Unavailable: "WireGuard is not configured"} }
@@ -262,6 +271,7 @@ func New(cfg Config) (*Syncer, error) {
 		applied: newAppliedState(), failing: map[string]int{}, newLinks: make(chan struct{}, 1),
 		nodeFailed:  make(chan struct{}, 1),
 		selfManaged: map[string]bool{}, suspects: suspects{all: cfg.Monitor == nil, namespaces: map[string]bool{}}}
+	s.lan.created = map[vxlan.LinkID]int64{}
 	s.denials.departed = map[overlayAddr]*endpoint.Record{}
 	if s.denials.Log, err = denials.Open(filepath.Join(cfg.Dir, "denials.json")); err != nil {
 		cfg.Logger.Warn("failed to load the denied connections, starting a new log", "error", err)

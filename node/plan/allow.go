@@ -68,6 +68,9 @@ func (c *compiler) taskPolicy(l Local, sandbox vxlan.Sandbox) netpolicy.Task {
 	}
 	s := c.ownerOf(l.Task)
 	for _, iface := range sandbox.Interfaces {
+		if iface.LAN != "" { // only an outdated task, because the managers reject a policy for such a service
+			continue
+		}
 		filter := netpolicy.Filter{
 			Interface: iface.Name, NetworkID: iface.NetworkID, MAC: iface.MAC, Addrs: iface.Addrs}
 		n := c.networks[iface.NetworkID]

@@ -139,12 +139,21 @@ func mergeSorted[T any](long, short []T, compare func(a, b T) int) []T {
 
 func compareFrontends(a, b *lb.Service) int { return a.Frontend.Compare(b.Frontend) }
 
+// isLent reports whether a service's address belongs to its task instead of a load balancer. While scaling replaces the
+// tasks, the address is balanced exactly if only tasks with other addresses run.
+func (c *compiler) isLent(n *api.Network, s *api.Service, addr netip.Addr) bool {
+	at := serviceOnNetwork{s.ID, n.ID}
+	has := func(e endpointAt) bool { return slices.Contains(e.attachment.Addrs, addr) }
+	return n.VNI == 0 || slices.ContainsFunc(c.endpoints[at], has) || slices.ContainsFunc(c.starting[at], has) ||
+		slices.ContainsFunc(c.kept[at], has) || len(c.endpoints[at]) == 0 && s.LendsAddrs(&n.Network)
+}
+
 // balancedOn returns the frontends by which clients reach a service on a network, with their backends: its virtual IPs,
 // or on the ingress network its published ports, once for each of meshFrontends.
 func (c *compiler) balancedOn(n *api.Network, s *api.Service) (out []*lb.Service) {
 	if n != c.ingress {
 		for _, v := range s.Endpoint.VirtualIPs {
-			if v.NetworkID == n.ID && v.Addr.IsValid() {
+			if v.NetworkID == n.ID && v.Addr.IsValid() && !c.isLent(n, s, v.Addr.Addr()) {
 				vip := c.balanced(s, lb.Frontend{Addr: v.Addr.Addr()}, n.ID, 0)
 				vip.Backends = append(vip.Backends, c.namesakes(s, vip.Addr, n.ID)...)
 				out = append(out, vip)
@@ -218,7 +227,7 @@ func (c *compiler) returnPath(l Local) *hostfirewall.ReturnPath {
 	}
 	if link := c.meshLink(l); link != "" {
 		r := &hostfirewall.ReturnPath{Interface: link, NeighborPrefix: balancerMAC, DirectSources: c.directSources()}
-		for _, p := range c.gateways(l) {
+		for _, p := range c.defaultSources(l) {
 			r.UDPSources = append(r.UDPSources, p.Addr())
 		}
 		return r
@@ -303,7 +312,7 @@ func (c *compiler) firewalls() []hostfirewall.Firewall {
 		}
 		out = append(out, t)
 	}
-	for _, n := range c.used {
+	for _, n := range c.usedOverlays() {
 		path := c.in.Self.NamespacePath(n.ID)
 		t := hostfirewall.Firewall{Namespace: path, BridgePorts: ports[path]}
 		if n == c.ingress {

@@ -95,6 +95,12 @@ func (c *compiler) addLocalInterface(s *vxlan.Sandbox, t *api.Task, a *swarm.Net
 	}
 	iface.Sysctls = endpointSysctls(t, a.Network.ID, name)
 	s.Interfaces = append(s.Interfaces, iface)
+	addRoutes(s, t, a, iface, routed)
+}
+
+// addRoutes adds the routes of an interface on a bridge, macvlan or ipvlan network. Only the routed addresses can have
+// a default route.
+func addRoutes(s *vxlan.Sandbox, t *api.Task, a *swarm.NetworkAttachment, iface vxlan.Interface, routed []netip.Prefix) {
 	s.Routes = append(s.Routes, otherSubnets(&api.Network{Network: a.Network}, iface)...)
 	for _, p := range routed {
 		if wayOutOf(t, p.Addr().Is6()) != a.Network.ID {
@@ -104,7 +110,7 @@ func (c *compiler) addLocalInterface(s *vxlan.Sandbox, t *api.Task, a *swarm.Net
 		if p.Addr().Is6() {
 			anywhere = defaultRoute6
 		}
-		route := vxlan.SandboxRoute{Dst: anywhere, Interface: name}
+		route := vxlan.SandboxRoute{Dst: anywhere, Interface: iface.Name}
 		if !iface.Sub.Routed() {
 			route.Via = GatewayOf(&a.Network, p.Addr())
 		}

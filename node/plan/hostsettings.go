@@ -113,19 +113,22 @@ func (h HostSettings) SourceRouted() (out []netip.Prefix) {
 }
 
 // OwnRules returns the routing rules that Shoal needs beside those of other applications. A host without such rules
-// needs none.
+// needs only those for outbound gateways.
 //
 // The first rules keep the packets for Shoal's subnets out of other tables, whose default route may lead into a VPN.
 // They follow the rules that only reject packets. The other rules repeat each rule for a source address with a mark,
 // because the kernel routes the reply of a published port before it restores the address that the client connected to.
 func (h HostSettings) OwnRules(host hostfirewall.Firewall) (out []vxlan.HostRoutingRule) {
 	foreign := h.foreignRules()
+	out = outboundRules(host.Outbound, foreign)
+	diverting := slices.Concat(foreign, out)
+	slices.SortStableFunc(diverting, func(a, b vxlan.HostRoutingRule) int { return a.Priority - b.Priority })
 	for _, p := range internalPrefixes(host) {
-		i := slices.IndexFunc(foreign, func(r vxlan.HostRoutingRule) bool { return mayDivert(r, p) })
+		i := slices.IndexFunc(diverting, func(r vxlan.HostRoutingRule) bool { return mayDivert(r, p) })
 		// Before the table local, the rule would take the packets for the host's own address in the subnet.
 		isLocal := func(r vxlan.HostRoutingRule) bool { return r.Table == vxlan.LocalTable && r.Six == p.Addr().Is6() }
-		if i >= 0 && !slices.ContainsFunc(foreign[i:], isLocal) {
-			out = append(out, vxlan.HostRoutingRule{Priority: foreign[i].Priority - 1, Six: foreign[i].Six, To: p,
+		if i >= 0 && !slices.ContainsFunc(diverting[i:], isLocal) {
+			out = append(out, vxlan.HostRoutingRule{Priority: diverting[i].Priority - 1, Six: diverting[i].Six, To: p,
 				Table: vxlan.MainTable, SuppressedBelow: 1, Own: true})
 		}
 	}
@@ -135,6 +138,27 @@ func (h HostSettings) OwnRules(host hostfirewall.Firewall) (out []vxlan.HostRout
 				r.From, r.Own, r.Mark = netip.Prefix{}, true, netfilter.MarkSource+uint32(number)
 				out = append(out, r)
 			}
+		}
+	}
+	return out
+}
+
+// outboundRules returns the rules that lead to outbound gateways. They precede the rules of other applications that
+// select a table, and leave room for the rules that keep Shoal's subnets in the main table.
+func outboundRules(o *hostfirewall.Outbound, foreign []vxlan.HostRoutingRule) (out []vxlan.HostRoutingRule) {
+	if o == nil {
+		return nil
+	}
+	priority := vxlan.RulePriority
+	for _, r := range foreign {
+		if r.Table != 0 && r.Table != vxlan.LocalTable && r.Priority > 2 {
+			priority = min(priority, r.Priority-1)
+		}
+	}
+	for _, s := range o.Sources {
+		if s.Table != 0 {
+			out = append(out, vxlan.HostRoutingRule{Priority: priority, Six: s.Addr.Is6(), From: singleIP(s.Addr),
+				Table: s.Table, Own: true})
 		}
 	}
 	return out

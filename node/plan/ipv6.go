@@ -96,6 +96,10 @@ func (s Self) SupportedAddrs(of []netip.Prefix) []netip.Prefix {
 // CheckNetworks returns an error if the node cannot connect a task to all of its networks: a network with IPv6 only
 // needs a kernel that supports it, and no network may overlap the gateway subnet.
 func (s Self) CheckNetworks(t *api.Task) error {
+	if a := t.DefaultRoute(); a != nil && api.IsLAN(&a.Network) && HasHostPorts(t) {
+		return api.Errorf(api.Invalid, "ports cannot be published on the host, because the default route uses network "+
+			"%s: remove the ports, and connect to the container's own address", a.Network.Spec.Name)
+	}
 	for _, a := range t.NetworksAttachments {
 		if i := slices.IndexFunc(a.Addresses, s.Gateway().Overlaps); i >= 0 {
 			return api.Errorf(api.Unavailable, "subnet %s of network %s overlaps the gateway subnet %s of node %s: "+

@@ -84,14 +84,20 @@ func (s Self) NamespacePath(networkID string) string {
 
 func (c *compiler) overlay() vxlan.Desired {
 	d := vxlan.Desired{EarlyDemux: c.in.Self.EarlyDemux, Bridges: c.bridges()}
-	for _, n := range c.used {
+	for _, n := range c.usedOverlays() {
 		d.Networks = append(d.Networks, c.network(n))
 	}
 	if probe, ok := c.probe(); ok {
 		d.Networks = append(d.Networks, probe)
 	}
 	d.Sandboxes, d.Gateway = c.sandboxes()
+	d.HostDevices = c.shims(d.Sandboxes)
 	return d
+}
+
+// usedOverlays returns the used networks that have a namespace.
+func (c *compiler) usedOverlays() []*api.Network {
+	return slices.DeleteFunc(slices.Clone(c.used), func(n *api.Network) bool { return n.VNI == 0 })
 }
 
 // sandboxes returns the local tasks' interfaces, and the gateway bridge if one of them needs it.
@@ -181,6 +187,14 @@ func (c *compiler) sandbox(l Local) vxlan.Sandbox {
 			continue
 		}
 		n, addrs := c.networks[a.Network.ID], c.in.Self.SupportedAddrs(a.Addresses)
+		switch {
+		case l.Task.Withholds(a.Network.ID):
+			nameOf(&api.Network{Network: a.Network}) // the interface keeps its position
+			continue
+		case api.IsLAN(&a.Network) && len(addrs) > 0:
+			c.addLANInterface(&s, l.Task, &l.Task.NetworksAttachments[i], nameOf(&api.Network{Network: a.Network}))
+			continue
+		}
 		if n == nil || n.VNI == 0 || len(addrs) == 0 || c.blocked[n.ID] != "" {
 			continue
 		}
@@ -191,7 +205,7 @@ func (c *compiler) sandbox(l Local) vxlan.Sandbox {
 		}
 		iface.Sysctls = endpointSysctls(l.Task, n.ID, iface.Name)
 		if n == c.ingress {
-			c.addReturn(&s, &iface, c.gateways(l))
+			c.addReturn(&s, &iface, c.defaultSources(l))
 		}
 		s.Routes = append(s.Routes, otherSubnets(n, iface)...)
 		if maxMTU != 0 {

@@ -43,6 +43,10 @@ type Input struct {
 	HTTP api.HTTPSettings
 	// Floating contains the floating addresses, sorted by ID.
 	Floating []*api.Address
+	// Holders contains the ID of the node that holds each floating IP address, as far as gossip knows.
+	Holders map[netip.Addr]string
+	// Unresponsive contains the outbound gateways whose machine does not respond.
+	Unresponsive map[string]bool
 	// RemovedServices contains the last versions of removed services by ID. Their stopping tasks keep their policy.
 	RemovedServices map[string]*api.Service
 }
@@ -72,6 +76,8 @@ type Self struct {
 	DirectReturn bool
 	// Addrs are the node's own addresses by link. They are needed only if some port is published on chosen addresses.
 	Addrs map[string][]netip.Addr
+	// Parents is the result of ParentsOf.
+	Parents []api.LANInterface `json:"-"`
 	// SourceRouted is the result of HostSettings.SourceRouted.
 	SourceRouted []netip.Prefix `json:"-"`
 	// NamespaceDir is the directory in which namespaces are mounted.
@@ -114,6 +120,8 @@ type Local struct {
 	Tracked bool
 	// SelfManaged is as in vxlan.Sandbox.
 	SelfManaged bool
+	// LANBlocked is set while the task must not use its addresses on a macvlan or ipvlan network.
+	LANBlocked bool `json:",omitempty"`
 }
 
 // Output is the desired state of the node's network.
@@ -136,6 +144,8 @@ type Output struct {
 	NodePrefixes []netip.Prefix `json:",omitempty"`
 	// Floating contains the floating addresses for which the host's firewall has rules.
 	Floating []*api.Address `json:",omitempty"`
+	// Outbound contains the outbound gateways of the local tasks.
+	Outbound []Outbound `json:",omitempty"`
 	// Direct has the ports for which direct return is wanted, without nodes.
 	Direct fastpath.DirectReturn
 	// TunneledVTEPs contains the sorted VTEPs that this node reaches only through api.NodeTunnelLink.
@@ -161,6 +171,7 @@ type compiler struct {
 	// assigned has the services of the input by id, services the same as this node can serve them, and publishing
 	// those of these with ports.
 	assigned, services, publishing map[string]*api.Service
+	outboundServices               map[string]*api.Service // those with labels.Outbound
 	servicesByName                 map[string]*api.Service
 	named                          map[string]string             // network ids by name
 	aliases                        map[serviceOnNetwork][]string // of the services that have names on a network
@@ -205,7 +216,8 @@ func newCompiler(in Input) *compiler {
 		kept:      map[serviceOnNetwork][]endpointAt{},
 		partners:  map[string]int{}, lists: map[string]*networkLists{}, named: map[string]string{},
 		assigned: map[string]*api.Service{}, publishing: map[string]*api.Service{},
-		http: proxyPlan{services: map[string]*api.Service{}, pools: map[string]map[string]*httpproxy.Pool{}},
+		outboundServices: map[string]*api.Service{},
+		http:             proxyPlan{services: map[string]*api.Service{}, pools: map[string]map[string]*httpproxy.Pool{}},
 	}
 	c.in.Records = nil
 	for _, n := range in.Networks {
@@ -252,6 +264,9 @@ func (c *compiler) addService(s *api.Service) {
 	if len(s.Endpoint.Ports) > 0 {
 		c.publishing[s.ID] = s
 	}
+	if s.Spec.Labels[labels.Outbound] != "" {
+		c.outboundServices[s.ID] = s
+	}
 	if s.ServesHTTP() {
 		c.http.services[s.ID], c.http.sites = s, nil
 	} else if s.UsesProxy() {
@@ -286,12 +301,13 @@ func (c *compiler) setLocal(addrs map[string][]netip.Addr, local []Local) bool {
 	c.local.TunneledVTEPs = c.tunneledVTEPs()
 	c.addHostModeSNAT(&c.local.Firewalls[0])
 	c.protectFloating(&c.local.Firewalls[0])
+	c.addOutbound(&c.local)
 	c.partnersChanged = true
 	return slices.Equal(c.used, used)
 }
 
-// findUsed lists the networks that need a namespace here: those of local tasks, and always the ingress network, so
-// that it is ready before the first port is published.
+// findUsed lists the cluster's networks that the node takes part in: those of local tasks, and always the ingress
+// network, so that it is ready before the first port is published.
 func (c *compiler) findUsed() {
 	c.used, c.encrypted, c.blocked = nil, nil, map[string]string{}
 	used := map[string]bool{}
@@ -304,7 +320,7 @@ func (c *compiler) findUsed() {
 		used[c.ingress.ID] = true
 	}
 	for id := range used {
-		if n := c.networks[id]; n != nil && n.VNI != 0 && !c.block(n) {
+		if n := c.networks[id]; n != nil && (n.VNI != 0 || api.IsLAN(&n.Network)) && !c.block(n) {
 			c.used = append(c.used, n)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"shoal/control/api"
+	"shoal/control/api/labels"
 	"shoal/dataplane/lb"
 	"shoal/dns/zone"
 	"shoal/overlay/endpoint"
@@ -83,6 +84,7 @@ func (p *Planner) Update(in Input, changes []endpoint.Change) (out Output, ok bo
 	}
 	u := newUpdate(c)
 	portsChanged := false
+	c.in.RemovedServices = in.RemovedServices
 	if !slices.Equal(in.Services, p.input.Services) {
 		portsChanged = u.setServices(in.Services)
 	}
@@ -91,7 +93,7 @@ func (p *Planner) Update(in Input, changes []endpoint.Change) (out Output, ok bo
 			return Output{}, false
 		}
 	}
-	c.in.FailedNodes, c.in.RemovedServices = in.FailedNodes, in.RemovedServices
+	c.in.FailedNodes = in.FailedNodes
 	for _, change := range changes {
 		u.removeRecord(change.Before)
 	}
@@ -103,8 +105,8 @@ func (p *Planner) Update(in Input, changes []endpoint.Change) (out Output, ok bo
 	return c.output(), true
 }
 
-// setServices updates the indexes to a new list of services. It reports whether the published ports may have changed: a
-// changed service has or had ports, or the HTTP proxy was started or stopped.
+// setServices updates the indexes to a new list of services. It reports whether the host's rules may have changed: a
+// changed service has or had ports or an outbound gateway, or the HTTP proxy was started or stopped.
 func (u *update) setServices(list []*api.Service) (portsChanged bool) {
 	var changed []*api.Service // new or modified
 	unchanged, ranProxy := 0, u.runsProxy()
@@ -117,7 +119,7 @@ func (u *update) setServices(list []*api.Service) (portsChanged bool) {
 	}
 	for _, s := range changed {
 		hadPorts := u.removeService(s.ID)
-		portsChanged = portsChanged || hadPorts || len(s.Endpoint.Ports) > 0
+		portsChanged = portsChanged || hadPorts || needsHostRules(s)
 	}
 	if len(u.assigned) > unchanged {
 		removed := maps.Clone(u.assigned)
@@ -142,8 +144,12 @@ func (u *update) setServices(list []*api.Service) (portsChanged bool) {
 	return portsChanged || ranProxy != u.runsProxy()
 }
 
+func needsHostRules(s *api.Service) bool {
+	return len(s.Endpoint.Ports) > 0 || s.Spec.Labels[labels.Outbound] != ""
+}
+
 // removeService removes a service from the indexes, if it exists, and marks its list items for removal. It reports
-// whether the service had published ports.
+// whether the service had published ports or an outbound gateway.
 func (u *update) removeService(id string) (hadPorts bool) {
 	s := u.services[id]
 	if s == nil {
@@ -161,7 +167,7 @@ func (u *update) removeService(id string) (hadPorts bool) {
 	for _, t := range s.Spec.TaskTemplate.Networks {
 		delete(u.aliases, serviceOnNetwork{id, u.networkID(t.Target)})
 	}
-	for _, index := range []map[string]*api.Service{u.assigned, u.services, u.publishing} {
+	for _, index := range []map[string]*api.Service{u.assigned, u.services, u.publishing, u.outboundServices} {
 		delete(index, id)
 	}
 	delete(u.parsedLabels, id)
@@ -173,7 +179,7 @@ func (u *update) removeService(id string) (hadPorts bool) {
 		delete(u.http.pools, id)
 		u.http.sites = nil
 	}
-	return len(s.Endpoint.Ports) > 0
+	return needsHostRules(s)
 }
 
 // sameLocal reports whether two inputs have the same local tasks and host addresses.
@@ -187,7 +193,8 @@ func (in Input) sameCluster(o Input) bool {
 	o.Self.Addrs = in.Self.Addrs
 	return slices.Equal(in.Networks, o.Networks) && slices.Equal(in.Bridges, o.Bridges) &&
 		slices.Equal(in.Nodes, o.Nodes) && reflect.DeepEqual(in.Self, o.Self) && in.Encryption.equal(o.Encryption) &&
-		reflect.DeepEqual(in.HTTP, o.HTTP) && slices.Equal(in.Floating, o.Floating)
+		reflect.DeepEqual(in.HTTP, o.HTTP) && slices.Equal(in.Floating, o.Floating) &&
+		maps.Equal(in.Holders, o.Holders) && maps.Equal(in.Unresponsive, o.Unresponsive)
 }
 
 func (e Encryption) equal(o Encryption) bool {
@@ -239,13 +246,13 @@ func newUpdate(c *compiler) *update {
 	return u
 }
 
-// recordPeerChange records that an endpoint was added or removed, unless it is local. On an encrypted network, that can
-// also change the set of nodes that need a WireGuard session.
+// recordPeerChange records that an endpoint was added or removed, unless it is local or on a LAN. On an encrypted
+// network, that can also change the set of nodes that need a WireGuard session.
 func (u *update) recordPeerChange(s endpointAt, added bool) {
-	if s.Owner == u.in.Self.ID {
+	n := u.networks[s.attachment.NetworkID]
+	if s.Owner == u.in.Self.ID || n.VNI == 0 {
 		return
 	}
-	n := u.networks[s.attachment.NetworkID]
 	if n.Encrypted() {
 		u.countPartner(s.Owner, added)
 	}
@@ -278,6 +285,11 @@ func (u *update) compileServices(n *api.Network, change *networkChange) {
 		}
 		markDraining(u.endpoints[key])
 		balanced = append(balanced, u.balancedOn(n, s)...)
+		for _, vip := range s.VirtualIPs(n.ID) {
+			if u.isLent(n, s, vip.Addr()) { // it may have been balanced until now
+				change.oldBalanced = append(change.oldBalanced, &lb.Service{Frontend: lb.Frontend{Addr: vip.Addr()}})
+			}
+		}
 		if n == u.ingress {
 			u.compilePools(s)
 		}

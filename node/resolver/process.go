@@ -56,6 +56,7 @@ type process struct {
 
 type servedTask struct {
 	Task
+	outbound atomic.Pointer[Outbound]
 	listener *server.Listener
 	udp      *net.UDPConn
 	tcp      *net.TCPListener
@@ -241,7 +242,7 @@ func (p *process) serve(t *Task, fds []int) error {
 		h.udp, h.tcp, settings, func(ctx context.Context, network, addr string) (net.Conn, error) {
 			to, err := netip.ParseAddrPort(addr)
 			if f := h.filter.Load(); f != nil && err == nil && f.isOutside(to.Addr().Unmap()) {
-				return new(net.Dialer).DialContext(ctx, network, addr)
+				return h.outbound.Load().dial(ctx, network, to)
 			}
 			return netns.Dial(ctx, t.Namespace, network, addr)
 		})
@@ -261,6 +262,7 @@ func (h *servedTask) configure(t Task, l learner) (server.Task, error) {
 		settings.Filter = filter
 	}
 	h.Task = t
+	h.outbound.Store(t.Outbound)
 	h.filter.Store(filter)
 	return settings, nil
 }

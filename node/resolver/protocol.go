@@ -1,7 +1,11 @@
 package resolver
 
 import (
+	"context"
+	"fmt"
+	"net"
 	"net/netip"
+	"slices"
 
 	"shoal/dns/server"
 	"shoal/dns/zone"
@@ -43,6 +47,31 @@ type Task struct {
 	server.Task
 	// Policy is nil if the task may resolve all names.
 	Policy *Policy `json:",omitempty"`
+	// Outbound is nil if the task has no outbound gateway.
+	Outbound *Outbound `json:",omitempty"`
+}
+
+// Outbound describes how the host forwards the queries of a task with a Policy through the task's outbound gateway.
+type Outbound struct {
+	// Sources contains the host's source address for each IP family that the gateway serves.
+	Sources []netip.Addr
+}
+
+// dial connects from the host's namespace. o may be nil.
+func (o *Outbound) dial(ctx context.Context, network string, to netip.AddrPort) (net.Conn, error) {
+	var d net.Dialer
+	if o == nil {
+		return d.DialContext(ctx, network, to.String())
+	}
+	i := slices.IndexFunc(o.Sources, func(a netip.Addr) bool { return a.Is4() == to.Addr().Unmap().Is4() })
+	if i < 0 {
+		return nil, fmt.Errorf("the outbound gateway cannot reach %s", to)
+	}
+	from := netip.AddrPortFrom(o.Sources[i], 0)
+	if d.LocalAddr = net.UDPAddrFromAddrPort(from); network == "tcp" {
+		d.LocalAddr = net.TCPAddrFromAddrPort(from)
+	}
+	return d.DialContext(ctx, network, to.String())
 }
 
 // reply is the process's answer to a request.

@@ -3,6 +3,8 @@
 // decisions. This package selects the interface, moves the frames and assigns the addresses. It never changes an
 // address that it has not assigned.
 //
+// The same process guards the addresses of tasks on macvlan and ipvlan networks. See [Claim].
+//
 // Shoal recognizes a floating address on an interface by its /32 or /128 prefix and its lifetime of at most three
 // seconds. It never uses such an address as an address of the node, and the renewals of the lifetime cause no
 // reconciliation.
@@ -43,6 +45,8 @@ const heartbeatInterval = time.Second
 type request struct {
 	Op        string
 	Elections []floating.Config `json:",omitempty"` // apply
+	Claims    []Claim           `json:",omitempty"` // apply
+	Contact   bool              `json:",omitempty"` // apply
 	// Statuses are those of the previous process for apply, and those of the next process for abandon.
 	Statuses []floating.Status `json:",omitempty"`
 }
@@ -51,6 +55,7 @@ type reply struct {
 	sidecar.Hello
 	Error    string            `json:",omitempty"`
 	Statuses []floating.Status `json:",omitempty"`
+	Claims   []ClaimStatus     `json:",omitempty"`
 }
 
 // Config configures a Client. Every field is required except Start.
@@ -75,25 +80,50 @@ type Client struct {
 	closed  bool
 
 	// mu is the Supervisor's lock.
-	mu        sync.Mutex
-	elections []floating.Config
-	applied   time.Time
-	statuses  []floating.Status
-	previous  []*sidecar.Process // during a handover
+	mu            sync.Mutex
+	elections     []floating.Config
+	applied       time.Time
+	statuses      []floating.Status
+	claims        []Claim
+	contact       bool
+	claimStatuses []ClaimStatus
+	previous      []*sidecar.Process // during a handover
 }
 
 // New returns a Client. It starts no process before Apply.
 func New(cfg Config) *Client { return &Client{cfg: cfg} }
 
-// Apply makes the process take part in exactly these elections. Without elections, it releases all addresses and stops
-// the process. Without further calls, a backup is degraded after a few seconds, and a holder after a minute.
+// SetClaims sets the claims that the next Apply sends. contact is set if the node reaches a majority of the managers.
+func (c *Client) SetClaims(claims []Claim, contact bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if contact != c.contact || !reflect.DeepEqual(claims, c.claims) {
+		c.claims, c.contact, c.applied = claims, contact, time.Time{}
+	}
+}
+
+// ClaimStatuses returns the state of each claim whose interface exists.
+func (c *Client) ClaimStatuses() ([]ClaimStatus, error) {
+	if _, err := c.Status(); err != nil {
+		return nil, err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.claimStatuses, nil
+}
+
+// Apply makes the process take part in exactly these elections. Without elections and claims, it releases all addresses
+// and stops the process. Without further calls, a backup is degraded after a few seconds, and a holder after a minute.
 func (c *Client) Apply(elections []floating.Config) error {
 	c.calls.Lock()
 	defer c.calls.Unlock()
 	if c.closed {
 		return errors.New("the connection to the VRRP process is closed")
 	}
-	if len(elections) == 0 && c.stopped {
+	c.mu.Lock()
+	idle := len(elections)+len(c.claims) == 0
+	c.mu.Unlock()
+	if idle && c.stopped {
 		return nil
 	}
 	if c.process == nil {
@@ -103,7 +133,7 @@ func (c *Client) Apply(elections []floating.Config) error {
 			Logger: c.cfg.Logger,
 		})
 	}
-	if len(elections) == 0 {
+	if idle {
 		err := c.process.Quit()
 		c.process, c.stopped, c.statuses = nil, err == nil, nil
 		return err
@@ -119,7 +149,7 @@ func (c *Client) Apply(elections []floating.Config) error {
 		return nil
 	}
 	c.elections, c.applied = slices.Clone(elections), time.Time{}
-	if err := c.call(request{Op: opApply, Elections: elections}); err != nil {
+	if err := c.call(request{Op: opApply, Elections: elections, Claims: c.claims, Contact: c.contact}); err != nil {
 		return err
 	}
 	c.applied = time.Now()
@@ -165,7 +195,7 @@ func (c *Client) record(r request, out reply, err error) error {
 	if err != nil {
 		return fmt.Errorf("%q request to the VRRP process: %w", r.Op, err)
 	}
-	c.statuses = out.Statuses
+	c.statuses, c.claimStatuses = out.Statuses, out.Claims
 	return nil
 }
 
@@ -189,7 +219,7 @@ func (h *handover) SendState(p *sidecar.Process) error {
 	previous := h.previous
 	h.previous = nil
 	var out reply
-	r := request{Op: opApply, Elections: h.elections, Statuses: h.statuses}
+	r := request{Op: opApply, Elections: h.elections, Statuses: h.statuses, Claims: h.claims, Contact: h.contact}
 	_, err := p.Call(r, &out)
 	if err := (*Client)(h).record(r, out, err); err != nil {
 		return err

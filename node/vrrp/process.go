@@ -28,8 +28,8 @@ const (
 type process struct {
 	*host
 	// wake is an eventfd that interrupts the loop's poll. linkEvents is a netlink socket.
-	wake, linkEvents int
-	rescan           chan struct{}
+	wake, linkEvents    int
+	rescan, switchLinks chan struct{}
 	// scanning orders the scans of the interfaces, which are too slow to run under mu.
 	scanning sync.Mutex
 
@@ -38,6 +38,9 @@ type process struct {
 	links     []hostLink
 	applied   time.Time // zero before the first apply request
 	retiring  bool
+	// claims are by ID. The node counts as reaching the managers until contactUntil.
+	claims       map[string]*claim
+	contactUntil time.Time
 }
 
 type election struct {
@@ -73,7 +76,8 @@ func Main(dir string) error {
 	if err := prioritize(); err != nil {
 		logger.Warn("failed to protect the VRRP process from CPU and memory pressure", "error", err)
 	}
-	p := &process{host: newHost(logger), rescan: make(chan struct{}, 1), elections: map[string]*election{}}
+	p := &process{host: newHost(logger), rescan: make(chan struct{}, 1), elections: map[string]*election{},
+		switchLinks: make(chan struct{}, 1)}
 	var err error
 	if p.wake, err = unix.Eventfd(0, unix.EFD_NONBLOCK|unix.EFD_CLOEXEC); err != nil {
 		return fmt.Errorf("create an eventfd: %w", err)
@@ -82,8 +86,10 @@ func Main(dir string) error {
 		return fmt.Errorf("subscribe to interface changes: %w", err)
 	}
 	go p.run()
+	go p.switchInterfaces()
 	go func() {
 		for range p.rescan {
+			p.scanParents()
 			if err := p.scan(func(time.Time) {}); err != nil {
 				logger.Warn("failed to read the network interfaces", "error", err)
 			}
@@ -105,7 +111,7 @@ func (p *process) Handle(conn sidecar.Conn) (quit bool, err error) {
 	case sidecar.OpHello:
 		out.Hello = sidecar.NewHello(protocol)
 	case opApply:
-		err = p.apply(r)
+		err = errors.Join(p.apply(r), p.applyClaims(r.Claims, r.Contact))
 	case opAbandon:
 		p.abandon(r.Statuses)
 	case opStatus, sidecar.OpWatch, sidecar.OpQuit:
@@ -116,7 +122,7 @@ func (p *process) Handle(conn sidecar.Conn) (quit bool, err error) {
 		out.Error = err.Error()
 	}
 	p.mu.Lock()
-	out.Retiring = p.retiring
+	out.Retiring, out.Claims = p.retiring, p.claimStatuses()
 	for _, key := range slices.Sorted(maps.Keys(p.elections)) {
 		if e := p.elections[key]; !e.released {
 			out.Statuses = append(out.Statuses, e.Status())
@@ -280,6 +286,11 @@ func (p *process) run() {
 					e.Receive(now, packet)
 				}
 			}
+			for _, c := range p.claims {
+				if c.parent.Index == index {
+					c.Receive(now, packet, c.parent)
+				}
+			}
 		})
 		next := p.tick(now)
 		fds := []unix.PollFd{{Fd: int32(p.wake), Events: unix.POLLIN}, {Fd: int32(p.linkEvents), Events: unix.POLLIN}}
@@ -322,6 +333,7 @@ func (p *process) tick(now time.Time) time.Time {
 			e.logged = s
 		}
 	}
+	next = p.tickClaims(now, next, used)
 	p.closeUnused(used)
 	p.renewIfDue(now)
 	return next
@@ -332,6 +344,11 @@ func (p *process) readLinkEvents(now time.Time, buffer []byte) {
 	lost := receiveLinkEvents(p.linkEvents, buffer, func(index int, up bool) {
 		if slices.ContainsFunc(p.links, func(l hostLink) bool { return l.Index == index }) {
 			trigger(p.rescan)
+		}
+		for _, c := range p.claims {
+			if c.parent.Index == index {
+				c.carrier = up
+			}
 		}
 		for _, e := range p.elections {
 			if link := e.Link(); link.Index == index && !up {
