@@ -3,9 +3,6 @@
 package hostfirewall
 
 import (
-	"net/netip"
-	"slices"
-
 	"github.com/google/nftables"
 	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
@@ -21,7 +18,6 @@ const (
 	tunneledSet = "tunneled" // those whose gateway is another node
 	closedSet   = "closed"   // those without a gateway
 	snatMap     = "snat"     // source → its address after SNAT
-	mappedSet   = "mapped"   // source . its address after SNAT
 )
 
 // Bits of the kernel's conntrack status.
@@ -51,9 +47,7 @@ func outboundTable(o *Outbound) netfilter.Table {
 		for _, name := range []string{sourceSet, tunneledSet, closedSet} {
 			t.Sets = append(t.Sets, nftables.Set{Name: name + f.Suffix, KeyType: f.Addr})
 		}
-		t.Sets = append(t.Sets, nftables.Set{Name: snatMap + f.Suffix, IsMap: true, KeyType: f.Addr, DataType: f.Addr},
-			nftables.Set{Name: mappedSet + f.Suffix, Concatenation: true,
-				KeyType: nftables.MustConcatSetType(f.Addr, f.Addr)})
+		t.Sets = append(t.Sets, nftables.Set{Name: snatMap + f.Suffix, IsMap: true, KeyType: f.Addr, DataType: f.Addr})
 		if len(o.Sources) > 0 {
 			forward.Rules = append(forward.Rules, newRule("tasks, IPv"+f.Suffix,
 				netfilter.Interface(expr.MetaKeyIIFNAME, expr.CmpOpEq, o.Bridge), sourceIn(f, sourceSet), goTo(fromTask)))
@@ -102,28 +96,23 @@ func dropWithoutNAT() netfilter.Rule {
 }
 
 func (o *Outbound) taskChain() netfilter.Chain {
-	accept, isNew := verdict(expr.VerdictAccept), netfilter.ConnStatusUnset(statusConfirmed)
-	rules := []netfilter.Rule{newRule("published ports of this node", staysOnNode(), accept), dropWithoutNAT()}
+	rules := []netfilter.Rule{
+		newRule("published ports of this node", staysOnNode(), verdict(expr.VerdictAccept)), dropWithoutNAT(),
+		rejectWithoutSNAT(),
+	}
 	for _, f := range netfilter.Families {
-		const replyDirection = 1
 		rules = append(rules,
 			newRule("wrong route, IPv"+f.Suffix, o.leavesBy(expr.CmpOpNeq), sourceIn(f, tunneledSet), goTo(noGateway)),
-			// A connection keeps its SNAT address, which can be from before the service had this gateway.
-			newRule("open connections, IPv"+f.Suffix, f.Is(), []expr.Any{f.LoadSource(netfilter.Reg1),
-				&expr.Ct{Key: ctDestination(f), Direction: replyDirection, Register: f.Second},
-				&expr.Lookup{SourceRegister: netfilter.Reg1, SetName: mappedSet + f.Suffix}}, accept),
-			newRule("lost gateway, IPv"+f.Suffix, sourceIn(f, closedSet), goTo(noGateway)))
+			newRule("lost gateway, IPv"+f.Suffix, netfilter.ConnStatusUnset(statusConfirmed), sourceIn(f, closedSet),
+				goTo(noGateway)))
 	}
-	return netfilter.Chain{Name: fromTask,
-		Rules: append(rules, newRule("new connections", isNew, accept), newRule("other addresses", goTo(noGateway)))}
+	return netfilter.Chain{Name: fromTask, Rules: rules}
 }
 
-// ctDestination returns NFT_CT_DST_IP or NFT_CT_DST_IP6. In an inet table, the generic key always loads 16 bytes.
-func ctDestination(f netfilter.Family) expr.CtKey {
-	if f.Proto == netfilter.IPv4.Proto {
-		return unix.NFT_CT_DST_IP
-	}
-	return unix.NFT_CT_DST_IP6
+// rejectWithoutSNAT ends the connections that conntrack has adopted while the NAT rules were missing.
+func rejectWithoutSNAT() netfilter.Rule {
+	return newRule("connections without SNAT", netfilter.ConnStatusUnset(statusSourceNAT),
+		netfilter.ConnStatus(statusConfirmed), goTo(noGateway))
 }
 
 func (o *Outbound) tunnelChain() netfilter.Chain {
@@ -131,7 +120,7 @@ func (o *Outbound) tunnelChain() netfilter.Chain {
 	rules := []netfilter.Rule{dropWithoutNAT(),
 		newRule("no forwarding between nodes", o.leavesBy(expr.CmpOpEq), verdict(expr.VerdictDrop)),
 		newRule("open connections", netfilter.ConnStatus(statusSourceNAT), accept),
-		newRule("connections without SNAT", netfilter.ConnStatus(statusConfirmed), goTo(noGateway))}
+		rejectWithoutSNAT()}
 	for _, e := range o.Exits {
 		rules = append(rules, newRule(e.String(), e.match(), accept))
 	}
@@ -187,7 +176,6 @@ func (o *Outbound) elements() map[string][]nftables.SetElement {
 		key := s.Addr.AsSlice()
 		add(sourceSet, nftables.SetElement{Key: key})
 		add(snatMap, nftables.SetElement{Key: key, Val: s.SNAT.AsSlice()})
-		add(mappedSet, nftables.SetElement{Key: slices.Concat(key, s.SNAT.AsSlice())})
 		if s.Table != 0 {
 			add(tunneledSet, nftables.SetElement{Key: key})
 		}
@@ -196,27 +184,4 @@ func (o *Outbound) elements() map[string][]nftables.SetElement {
 		}
 	}
 	return out
-}
-
-// ChangedSources returns the sources whose SNAT address differs between two states, either of which may be nil. The
-// open connections of these sources cannot continue.
-func ChangedSources(before, after *Outbound) map[netip.Addr]bool {
-	snat := map[netip.Addr][2]netip.Addr{}
-	for i, o := range []*Outbound{before, after} {
-		if o == nil {
-			continue
-		}
-		for _, s := range o.Sources {
-			both := snat[s.Addr]
-			both[i] = s.SNAT
-			snat[s.Addr] = both
-		}
-	}
-	changed := map[netip.Addr]bool{}
-	for addr, both := range snat {
-		if both[0] != both[1] {
-			changed[addr] = true
-		}
-	}
-	return changed
 }

@@ -191,7 +191,8 @@ func parseFlow(msg []byte) (t Tracked, err error) {
 	if original.zone != 0 {
 		t.Zone = original.zone
 	}
-	t.Flow = Flow{Protocol: original.protocol, Source: original.source(), Dest: original.dest(), Server: reply.source()}
+	t.Flow = Flow{Protocol: original.protocol, Source: original.source(), Dest: original.dest(), Server: reply.source(),
+		SNAT: reply.dest().Addr()}
 	return t, nil
 }
 
@@ -284,6 +285,7 @@ type Flow struct {
 	Source   netip.AddrPort
 	Dest     netip.AddrPort // as the client sent it
 	Server   netip.AddrPort // the source of the replies
+	SNAT     netip.Addr     // the destination of the replies
 }
 
 // DeleteFlows deletes the namespace's tracked flows that match, so that the kernel treats their next packet as the

@@ -1,7 +1,9 @@
 package netsync
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"time"
@@ -14,6 +16,7 @@ import (
 	"shoal/node/plan"
 	"shoal/node/resolver"
 	"shoal/overlay/endpoint"
+	"shoal/overlay/vxlan"
 )
 
 // HeldAddrs is the network ID of the attachment in which a node's own endpoint record lists the floating addresses that
@@ -35,9 +38,8 @@ type gateways struct {
 	holders  map[netip.Addr]lastHolder
 	// responded contains the last time at which each gateway node was known to respond.
 	responded map[string]time.Time
-	// applied contains the last rules whose outdated connections were deleted, if known is set.
-	applied    *hostfirewall.Outbound
-	known      bool
+	// snat contains the SNAT address of each source at the last deletion of outdated connections.
+	snat       map[netip.Addr]netip.Addr
 	conditions []api.Condition
 }
 
@@ -126,8 +128,9 @@ func routeDNS(t *resolver.Task, o *plan.Outbound) {
 	t.NoMachineServers, t.Outbound = true, &resolver.Outbound{Sources: o.DNSSources}
 }
 
-// finishOutbound deletes the connections whose SNAT address is outdated, and reports the problems of gateways.
-func (s *Syncer) finishOutbound(out plan.Output) error {
+// applyOutbound deletes the connections whose SNAT address is outdated, and reports the problems of gateways. It must
+// run before a routing rule is removed, because those connections would then leave the node with that address.
+func (s *Syncer) applyOutbound(out plan.Output) error {
 	g := &s.gateways
 	if found := s.outboundConditions(out); !slices.Equal(found, g.conditions) {
 		g.conditions = found
@@ -137,15 +140,33 @@ func (s *Syncer) finishOutbound(out plan.Output) error {
 	if !isApplied {
 		return nil
 	}
-	changed := hostfirewall.ChangedSources(g.applied, host.Outbound)
-	if g.known && len(changed) > 0 && s.cfg.DeleteFlows != nil {
-		_, err := s.cfg.DeleteFlows("", func(f netfilter.Flow) bool { return changed[f.Source.Addr()] })
+	snat := map[netip.Addr]netip.Addr{}
+	for _, source := range cmp.Or(host.Outbound, &hostfirewall.Outbound{}).Sources {
+		snat[source.Addr] = source.SNAT
+	}
+	// After a restart, only the routing rules show that an earlier daemon had sources.
+	leftOver := g.snat == nil && slices.ContainsFunc(s.routingRules,
+		func(r vxlan.HostRoutingRule) bool { return vxlan.IsOutboundTable(r.Table) })
+	if (leftOver || !maps.Equal(snat, g.snat)) && s.cfg.DeleteFlows != nil {
+		_, err := s.cfg.DeleteFlows("", func(f netfilter.Flow) bool { return g.isOutdated(f, snat) })
 		if err != nil {
 			return newNamespaceError(fmt.Errorf("close the connections through a previous gateway: %w", err))
 		}
 	}
-	g.applied, g.known = host.Outbound, true
+	g.snat = snat
 	return nil
+}
+
+// isOutdated reports whether a connection has another SNAT address than a new connection of its source would get.
+func (g *gateways) isOutdated(f netfilter.Flow, snat map[netip.Addr]netip.Addr) bool {
+	source := f.Source.Addr()
+	if f.Server != f.Dest || f.SNAT == source { // to a published port, or to the node itself
+		return false
+	}
+	if want, hasGateway := snat[source]; hasGateway {
+		return f.SNAT != want
+	}
+	return g.snat[source] == f.SNAT || plan.IsTunnelAddr(f.SNAT)
 }
 
 func (s *Syncer) outboundConditions(out plan.Output) (found []api.Condition) {

@@ -58,8 +58,8 @@ func (s *Syncer) step(ctx context.Context) error {
 	s.noteFailedNodes(view)
 	relaysErr := newNamespaceError(s.relays.Apply(out.Relays))
 	s.holdPorts(full)
-	rulesErr := errors.Join(newNamespaceError(s.applyHostRouting(out.Firewalls[0])), s.applyHostRules(ctx, out),
-		s.finishOutbound(out))
+	rulesErr := errors.Join(s.applyOutbound(out), newNamespaceError(s.applyHostRouting(out.Firewalls[0])),
+		s.applyHostRules(ctx, out))
 	fastErr := s.applyFastPath(ctx, out) // frames that the programs do not know yet take the way over the bridge
 	s.leaseMesh(out)
 	proxyErr := s.applyProxy(out) // the firewall must allow an upstream before the proxy uses it

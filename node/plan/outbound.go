@@ -28,8 +28,9 @@ var outboundPrefixes = []netip.Prefix{
 const (
 	// outboundVNI is never assigned to a network.
 	outboundVNI = 0
-	// dnsSourceNumbers is above all node numbers.
-	dnsSourceNumbers = 1 << 15
+	// These are added to a node's number for the addresses that stand for the node as a next hop, and as the gateway
+	// of DNS queries. They are above all node numbers.
+	hopNumbers, dnsSourceNumbers = 1 << 14, 1 << 15
 )
 
 // tunnelAddr returns a node's tunnel address in one of outboundPrefixes.
@@ -38,6 +39,11 @@ func tunnelAddr(p netip.Prefix, number uint32, selector uint8) netip.Addr {
 	copy(b[len(b)-3:], []byte{byte(number >> 8), byte(number), selector})
 	addr, _ := netip.AddrFromSlice(b) // the length is that of an address
 	return addr
+}
+
+// IsTunnelAddr reports whether an address belongs to the tunnel to outbound gateways.
+func IsTunnelAddr(addr netip.Addr) bool {
+	return slices.ContainsFunc(outboundPrefixes, func(p netip.Prefix) bool { return p.Contains(addr) })
 }
 
 // Outbound describes one outbound gateway of the node's tasks.
@@ -250,10 +256,11 @@ func (c *compiler) outboundDevice() vxlan.HostDevice {
 		}
 		d.Forward = append(d.Forward, vxlan.FDBEntry{MAC: mac(n.Number), VTEP: vtep})
 		for _, p := range self.outboundPrefixes() {
-			hop := tunnelAddr(p, n.Number, 0)
+			// IPv6 rejects a next hop that is itself behind a next hop, so the hop is outside the node's addresses.
+			first, hop := tunnelAddr(p, n.Number, 0), tunnelAddr(p, hopNumbers+n.Number, 0)
 			d.Neighbors = append(d.Neighbors, vxlan.Neighbor{Addr: hop, MAC: mac(n.Number)})
 			d.Routes = append(d.Routes,
-				vxlan.Route{Dst: netip.PrefixFrom(hop, hop.BitLen()-8), Via: hop, MTU: self.outboundMTU(n)})
+				vxlan.Route{Dst: netip.PrefixFrom(first, first.BitLen()-8), Via: hop, MTU: self.outboundMTU(n)})
 		}
 	}
 	return d
@@ -273,7 +280,8 @@ func (c *compiler) addGatewayRoute(d *vxlan.HostDevice, s hostfirewall.OutboundS
 		route.Dst, prefix = defaultRoute6, outboundPrefixes[1]
 	}
 	if i := slices.IndexFunc(c.others, func(n *api.Node) bool { return vxlan.OutboundTables+n.Number == s.Table }); i >= 0 {
-		route.Via, route.MTU = tunnelAddr(prefix, c.others[i].Number, 0), c.in.Self.outboundMTU(c.others[i])
+		route.Via = tunnelAddr(prefix, hopNumbers+c.others[i].Number, 0)
+		route.MTU = c.in.Self.outboundMTU(c.others[i])
 	}
 	if !slices.Contains(d.Routes, route) {
 		d.Routes = append(d.Routes, route)
