@@ -278,6 +278,8 @@ func integrationSteps() (steps []Step, err error) {
 			step = step.needs("run cli servers project", "build builder prebuild-bookworm prebuild-package")
 		case "./test/integration/packages":
 			step = step.needs("run cli servers", "build prebuild-trixie")
+		case "./test/integration/addresses":
+			step = step.needs("run addresses", "build")
 		case "./test/integration/parity":
 			step = step.needs("run fail2ban", "build")
 		case "./test/integration/standbyfaults":
