@@ -61,8 +61,26 @@ func outboundTable(o *Outbound) netfilter.Table {
 		newRule("reject other protocols", []expr.Any{
 			&expr.Reject{Type: unix.NFT_REJECT_ICMPX_UNREACH, Code: unix.NFT_REJECT_ICMPX_ADMIN_PROHIBITED}})}}
 	t.Chains = []netfilter.Chain{reject, o.taskChain(), o.tunnelChain(), forward, o.snatChain()}
+	if len(o.Sources) > 0 {
+		t.Chains = append(t.Chains, o.leakChain())
+	}
 	t.Elements = o.elements()
 	return t
+}
+
+// leakChain keeps tunnel addresses in the tunnel. A connection keeps such an address after its node has become the
+// gateway, and the host sends from it if it receives a reply without a conntrack entry. Tasks still receive
+// the ICMP errors of their gateway.
+func (o *Outbound) leakChain() netfilter.Chain {
+	chain := netfilter.Chain{Name: "after_snat", Type: nftables.ChainTypeFilter, Hook: nftables.ChainHookPostrouting,
+		Priority: afterSNAT}
+	for _, p := range o.Prefixes {
+		f := netfilter.FamilyOf(p.Addr())
+		chain.Rules = append(chain.Rules, newRule("from "+p.String(), f.Is(), f.Within(f.LoadSource(netfilter.Reg1), p),
+			o.leavesBy(expr.CmpOpNeq), netfilter.NotLoopback(expr.MetaKeyOIF),
+			netfilter.Interface(expr.MetaKeyOIFNAME, expr.CmpOpNeq, o.Bridge), verdict(expr.VerdictDrop)))
+	}
+	return chain
 }
 
 func newRule(comment string, parts ...[]expr.Any) netfilter.Rule {

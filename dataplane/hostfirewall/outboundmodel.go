@@ -12,6 +12,8 @@ const OutboundTable = "shoal_outbound"
 type Outbound struct {
 	// Bridge connects the tasks, and Link is the tunnel to the other nodes.
 	Bridge, Link string
+	// Prefixes contain the addresses in the tunnel.
+	Prefixes []netip.Prefix
 	// InternalLinks lead to the node's own published ports, whose connections use no gateway.
 	InternalLinks []string
 	Sources       []OutboundSource

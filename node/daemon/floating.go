@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"net/netip"
 	"path/filepath"
 	"time"
 
@@ -35,9 +36,16 @@ func (d *Daemon) releaseAddresses() error {
 }
 
 // publishHeldAddresses tells the other nodes about each change of the node's floating addresses, until ctx ends.
-func (n *member) publishHeldAddresses(ctx context.Context) {
+// It calls tried after each attempt to read them.
+func (n *member) publishHeldAddresses(ctx context.Context, tried func()) {
+	defer tried()
 	for range (wait.Backoff{Min: 100 * time.Millisecond, Max: time.Second}).Attempts(ctx) {
-		if err := rtnl.WatchFloating(ctx, n.SetHeld); err != nil && ctx.Err() == nil {
+		err := rtnl.WatchFloating(ctx, func(held []netip.Addr) {
+			n.SetHeld(held)
+			tried()
+		})
+		tried()
+		if err != nil && ctx.Err() == nil {
 			n.d.cfg.Logger.Warn("failed to watch the floating addresses, retrying", "error", err)
 		}
 	}

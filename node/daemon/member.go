@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"path/filepath"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -80,11 +81,13 @@ func (n *member) Start(ctx context.Context, run func(func())) {
 	run(func() { a.Run(ctx, started) })
 	<-started
 	n.d.running.Store(&running{agent: a, syncer: n.Syncer(), discovery: n.Discovery, meter: n.meter})
-	a.Refresh() // a container may have started since the agent has looked
-	run(func() { n.Run(ctx, n.prober.Run) })
-	if n.vrrp != nil {
-		run(func() { n.publishHeldAddresses(ctx) })
+	a.Refresh()        // a container may have started since the agent has looked
+	if n.vrrp != nil { // the first step must know them, or it would close the connections through this gateway
+		known := make(chan struct{})
+		run(func() { n.publishHeldAddresses(ctx, sync.OnceFunc(func() { close(known) })) })
+		<-known
 	}
+	run(func() { n.Run(ctx, n.prober.Run) })
 	run(func() { a.WatchPaths(ctx, n.d.volumes.PathInventory) })
 	run(func() { n.runStandbys(ctx) })
 	run(func() { n.keys.retry(ctx, n.Syncer().Trigger, n.d.cfg.Logger) })

@@ -94,6 +94,7 @@ func New(cfg Config) (*Discovery, error) {
 	f.Dir, f.Self, f.Logger, f.Source = cfg.Dir, cfg.Self, cfg.Logger, p
 	f.Overloaded = func() bool { return p.gossip.IsCongested() } // steps run only after Start
 	f.Responds = func(id string) bool { return p.Liveness(id).MachineResponds() }
+	f.LastResponse = func(id string) time.Time { last, _ := p.lastAnswer(id); return last.Pinged }
 	var err error
 	if p.syncer, err = netsync.New(f); err != nil {
 		return nil, err

@@ -68,13 +68,17 @@ const answerRoundTrips = 3
 // Liveness returns what gossip knows of a node whose heartbeats the managers miss. It also sends the node a ping,
 // whose answer the next call sees.
 func (p *Discovery) Liveness(nodeID string) dispatch.Liveness {
+	last, state := p.lastAnswer(nodeID)
+	return livenessOf(last, state, p.gossip.IsOverloaded(), p.gossip.IsCongested())
+}
+
+func (p *Discovery) lastAnswer(nodeID string) (gossip.Answers, gossip.MemberState) {
 	host := ""
 	_, _, nodes := p.AssignedObjects()
 	if i := slices.IndexFunc(nodes, func(n *api.Node) bool { return n.ID == nodeID }); i >= 0 {
 		host = nodes[i].Status.Addr
 	}
-	last, state := p.gossip.LastAnswer(nodeID, host)
-	return livenessOf(last, state, p.gossip.IsOverloaded(), p.gossip.IsCongested())
+	return p.gossip.LastAnswer(nodeID, host)
 }
 
 func livenessOf(last gossip.Answers, state gossip.MemberState, overloaded, congested bool) dispatch.Liveness {

@@ -16,7 +16,6 @@ import (
 	"shoal/internal/wait"
 	"shoal/node/plan"
 	"shoal/node/vrrp"
-	"shoal/overlay/endpoint"
 	"shoal/overlay/floating"
 	"shoal/overlay/vxlan"
 )
@@ -24,7 +23,7 @@ import (
 // Claims guards the addresses of tasks on macvlan and ipvlan networks. vrrp.Client implements it and documents the
 // methods. Floating.Apply sends the claims to the process.
 type Claims interface {
-	SetClaims(claims []vrrp.Claim, contact bool)
+	SetClaims(claims []vrrp.Claim, contact time.Time)
 	ClaimStatuses() ([]vrrp.ClaimStatus, error)
 }
 
@@ -48,8 +47,8 @@ const (
 // LANReport returns the node's parents for macvlan and ipvlan networks.
 func (s *Syncer) LANReport() api.LANReport { return s.Self().LANReport(s.cfg.Bridges()) }
 
-// setClaims passes the guarded interfaces to the VRRP process. The sandboxes are in the order of locals.
-func (s *Syncer) setClaims(out plan.Output, view *endpoint.View) {
+// setClaims passes the guarded interfaces to the VRRP process.
+func (s *Syncer) setClaims(out plan.Output) {
 	if s.cfg.Claims == nil {
 		return
 	}
@@ -69,7 +68,11 @@ func (s *Syncer) setClaims(out plan.Output, view *endpoint.View) {
 		}
 	}
 	s.lan.created = created
-	s.cfg.Claims.SetClaims(claims, len(claims) > 0 && s.reachesManagers(view))
+	var contact time.Time
+	if len(claims) > 0 {
+		contact = s.lastContact()
+	}
+	s.cfg.Claims.SetClaims(claims, contact)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.lan.claims = byTask
@@ -101,20 +104,25 @@ func claimOf(t *api.Task, sandbox vxlan.Sandbox, iface vxlan.Interface) (c vrrp.
 	return c
 }
 
-// reachesManagers reports whether gossip reaches a majority of the managers.
-func (s *Syncer) reachesManagers(view *endpoint.View) bool {
+// lastContact returns the latest time since which a majority of the managers has responded. The verdict of gossip would
+// not do, because an isolated node suspects the others only slowly.
+func (s *Syncer) lastContact() time.Time {
 	_, _, nodes := s.cfg.Source.AssignedObjects()
-	balance := 0
+	var times []time.Time
 	for _, n := range nodes {
 		switch {
 		case !n.IsManager():
-		case n.ID == s.Self().ID || !view.Down(n.ID):
-			balance++
+		case n.ID == s.Self().ID:
+			times = append(times, time.Now())
 		default:
-			balance--
+			times = append(times, s.cfg.LastResponse(n.ID))
 		}
 	}
-	return balance > 0
+	if len(times) == 0 {
+		return time.Time{}
+	}
+	slices.SortFunc(times, time.Time.Compare)
+	return times[(len(times)-1)/2]
 }
 
 // claimsOf returns whether a task holds all of its claims, and its first claim with a problem.

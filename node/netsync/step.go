@@ -64,7 +64,7 @@ func (s *Syncer) step(ctx context.Context) error {
 	s.leaseMesh(out)
 	proxyErr := s.applyProxy(out) // the firewall must allow an upstream before the proxy uses it
 	namesErr := s.applyNames(ctx, out.Zone, full)
-	s.setClaims(out, view)
+	s.setClaims(out)
 	floatingErr := errors.Join(s.applyFloating(out), s.checkLAN())
 	s.applied.dropRemoved(out)
 	if full {

@@ -117,8 +117,8 @@ type Source interface {
 }
 
 // Config of a Syncer. These fields are optional: Bridges, HostLinks, HostRouting, HostRules, Encryption, Namespaces,
-// Monitor, PortHolder, DeleteUnanswered, DeleteFlows, Policies, Proxy, HTTP, Floating, Claims, Responds, DNSSettings,
-// Report, Programmed and Resync.
+// Monitor, PortHolder, DeleteUnanswered, DeleteFlows, Policies, Proxy, HTTP, Floating, Claims, LastResponse, Responds,
+// DNSSettings, Report, Programmed and Resync.
 type Config struct {
 	Dir     string // the syncer's own directory
 	Self    plan.Self
@@ -159,8 +159,10 @@ type Config struct {
 	HTTP  HTTPSource
 	// Floating is nil outside a cluster and on a simulated node.
 	Floating Floating
-	// Claims is set together with Floating.
+	// Claims requires Floating and LastResponse.
 	Claims Claims
+	// LastResponse returns when a node's daemon last answered a ping, and sends it another ping.
+	LastResponse func(nodeID string) time.Time
 	// Responds reports whether the machine of a silent node still responds, and sends it another ping.
 	Responds func(nodeID string) bool
 	// DNSSettings returns how the name server answers a task, apart from the task's networks. If nil, no task has DNS

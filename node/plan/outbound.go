@@ -172,7 +172,7 @@ func (c *compiler) exits() (out []hostfirewall.OutboundExit) {
 func (c *compiler) addOutbound(out *Output) {
 	self, host := c.in.Self, &out.Firewalls[0]
 	rules := &hostfirewall.Outbound{Bridge: GatewayBridge, Link: vxlan.OutboundLink,
-		InternalLinks: host.ForwardedLinks, Exits: c.exits()}
+		Prefixes: self.outboundPrefixes(), InternalLinks: host.ForwardedLinks, Exits: c.exits()}
 	if out.Outbound = c.outbound(); len(out.Outbound)+len(rules.Exits) == 0 {
 		return
 	}

@@ -45,11 +45,10 @@ type claim struct {
 }
 
 // applyClaims replaces the claims. A claim whose interface does not exist is omitted until a later request.
-func (p *process) applyClaims(wanted []Claim, contact bool) error {
+// contact is how much longer the node counts as reaching the managers.
+func (p *process) applyClaims(wanted []Claim, contact time.Duration) error {
 	p.mu.Lock()
-	if p.contactUntil = (time.Time{}); contact {
-		p.contactUntil = time.Now().Add(floating.ContactTimeout)
-	}
+	p.contactUntil = time.Now().Add(contact)
 	previous := p.claims
 	p.claims = make(map[string]*claim, len(wanted))
 	var missing []Claim

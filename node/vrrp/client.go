@@ -46,7 +46,7 @@ type request struct {
 	Op        string
 	Elections []floating.Config `json:",omitempty"` // apply
 	Claims    []Claim           `json:",omitempty"` // apply
-	Contact   bool              `json:",omitempty"` // apply
+	Contact   time.Duration     `json:",omitempty"` // apply
 	// Statuses are those of the previous process for apply, and those of the next process for abandon.
 	Statuses []floating.Status `json:",omitempty"`
 }
@@ -85,7 +85,7 @@ type Client struct {
 	applied       time.Time
 	statuses      []floating.Status
 	claims        []Claim
-	contact       bool
+	contactUntil  time.Time
 	claimStatuses []ClaimStatus
 	previous      []*sidecar.Process // during a handover
 }
@@ -93,13 +93,19 @@ type Client struct {
 // New returns a Client. It starts no process before Apply.
 func New(cfg Config) *Client { return &Client{cfg: cfg} }
 
-// SetClaims sets the claims that the next Apply sends. contact is set if the node reaches a majority of the managers.
-func (c *Client) SetClaims(claims []Claim, contact bool) {
+// SetClaims sets the claims that the next Apply sends. contact is when a majority of the managers last responded.
+func (c *Client) SetClaims(claims []Claim, contact time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if contact != c.contact || !reflect.DeepEqual(claims, c.claims) {
-		c.claims, c.contact, c.applied = claims, contact, time.Time{}
+	c.contactUntil = contact.Add(floating.ContactTimeout)
+	if len(claims)+len(c.claims) > 0 {
+		c.claims, c.applied = claims, time.Time{}
 	}
+}
+
+// applyRequest requires c.mu.
+func (c *Client) applyRequest() request {
+	return request{Op: opApply, Elections: c.elections, Claims: c.claims, Contact: max(time.Until(c.contactUntil), 0)}
 }
 
 // ClaimStatuses returns the state of each claim whose interface exists.
@@ -149,7 +155,7 @@ func (c *Client) Apply(elections []floating.Config) error {
 		return nil
 	}
 	c.elections, c.applied = slices.Clone(elections), time.Time{}
-	if err := c.call(request{Op: opApply, Elections: elections, Claims: c.claims, Contact: c.contact}); err != nil {
+	if err := c.call(c.applyRequest()); err != nil {
 		return err
 	}
 	c.applied = time.Now()
@@ -219,7 +225,8 @@ func (h *handover) SendState(p *sidecar.Process) error {
 	previous := h.previous
 	h.previous = nil
 	var out reply
-	r := request{Op: opApply, Elections: h.elections, Statuses: h.statuses, Claims: h.claims, Contact: h.contact}
+	r := (*Client)(h).applyRequest()
+	r.Statuses = h.statuses
 	_, err := p.Call(r, &out)
 	if err := (*Client)(h).record(r, out, err); err != nil {
 		return err

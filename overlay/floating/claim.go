@@ -13,10 +13,13 @@ const (
 	// claimProbes is the number of unanswered probes, one per Interval, after which a task may use its addresses.
 	claimProbes = 3
 	// takeoverProbes replaces claimProbes if an earlier task may still run. It gives that task's node the time to
-	// notice its isolation: ContactTimeout and gatewayTimeout, minus the time until the managers replace the task.
+	// notice its isolation, which takes at most ContactTimeout.
 	takeoverProbes = 20
-	// ContactTimeout is how long a daemon's report that it reaches the managers stays valid.
-	ContactTimeout = 3 * time.Second
+	// ContactTimeout is how long the responses of the managers stay valid. A daemon reports them two seconds late, and
+	// the managers need more than half a second to declare its node down.
+	ContactTimeout = 4500 * time.Millisecond
+	// gatewayInterval is the time between the requests to a gateway that responds.
+	gatewayInterval = time.Second
 	// gatewayTimeout is how long the gateway may leave requests unanswered.
 	gatewayTimeout = 1500 * time.Millisecond
 	// watchInterval is the time between the probes for an address that the task uses.
@@ -67,10 +70,11 @@ type Claim struct {
 
 	held, fenced bool
 	// probes counts the consecutive unanswered probes, and announced the announcements.
-	probes, announced int
-	next, nextWatch   time.Time
+	probes, announced        int
+	next, nextWatch, nextAsk time.Time
 	// gatewaySeen is the time of the gateway's last response. asked counts the requests since then.
 	gatewaySeen time.Time
+	gatewayMAC  MAC
 	asked       int
 	// other is another machine's last claim to an address, at the time conflict.
 	other    Packet
@@ -88,7 +92,7 @@ type Surroundings struct {
 	Parent Link
 	// Carrier is set while the parent is up.
 	Carrier bool
-	// Contact is set while the node reaches a majority of the managers.
+	// Contact is set for ContactTimeout after a majority of the managers has responded to the node.
 	Contact bool
 	// Own contains the node's own addresses, which do not respond to the node's frames.
 	Own []netip.Addr
@@ -98,9 +102,11 @@ type Surroundings struct {
 func (c *Claim) Receive(now time.Time, p Packet, parent Link) {
 	switch {
 	case p.Claim == c.cfg.Gateway:
-		c.gatewaySeen, c.asked = now, 0
+		c.gatewaySeen, c.gatewayMAC, c.asked = now, p.MAC, 0
 	case !slices.Contains(c.cfg.Addrs, p.Claim):
 	case c.held && p.MAC == c.mac(parent): // an access point can send the task's broadcasts back
+	case p.Claim != c.other.Claim && c.inUse(now): // the reason keeps naming one address
+		c.probes = 0
 	default:
 		c.other, c.conflict, c.probes = p, now, 0
 	}
@@ -165,15 +171,13 @@ func (c *Claim) hold(now time.Time, s Surroundings) {
 	if c.announced < claimAnnouncements {
 		c.announce(s.Parent)
 	}
-	watch := !now.Before(c.nextWatch)
-	if watch {
+	if !now.Before(c.nextWatch) {
 		c.nextWatch = now.Add(watchInterval)
 		c.probe(s.Parent)
 	}
-	if s.Contact {
-		c.asked = 0
-	}
-	if !s.Contact || watch && c.gatewaySeen.IsZero() {
+	// A gateway that is known to be silent needs no further burst of broadcasts.
+	if !now.Before(c.nextAsk) || c.asked > 0 && !c.gatewaySilent() {
+		c.nextAsk = now.Add(gatewayInterval)
 		c.askGateway(s.Parent)
 	}
 }
@@ -194,19 +198,27 @@ func (c *Claim) probe(parent Link) {
 
 // askGateway sends an ordinary request, because a router that is starting would mistake a probe for a duplicate.
 func (c *Claim) askGateway(parent Link) {
+	frame := solicitation(parent, c.cfg.Gateway)
+	if c.asked == 0 && !c.gatewaySeen.IsZero() { // no other machine needs to receive it
+		copy(frame, c.gatewayMAC[:])
+	}
 	c.asked++
-	c.send(solicitation(parent, c.cfg.Gateway))
+	c.send(frame)
+}
+
+func (c *Claim) inUse(now time.Time) bool {
+	memory := claimProbes * Interval
+	if c.held {
+		memory = 2*watchInterval + time.Second
+	}
+	return !c.conflict.IsZero() && now.Sub(c.conflict) < memory
 }
 
 // Status returns the claim's state.
 func (c *Claim) Status(now time.Time) ClaimStatus {
 	s := ClaimStatus{Held: c.held}
-	memory := claimProbes * Interval
-	if c.held {
-		memory = 2*watchInterval + time.Second
-	}
 	switch {
-	case !c.conflict.IsZero() && now.Sub(c.conflict) < memory:
+	case c.inUse(now):
 		s.Problem = InUse
 		s.Reason = fmt.Sprintf("the machine with the MAC address %s uses %s", net.HardwareAddr(c.other.MAC[:]),
 			c.other.Claim)

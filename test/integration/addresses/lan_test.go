@@ -166,6 +166,16 @@ func TestServiceOnLAN(t *testing.T) {
 		labeled(labels.Address, fmt.Sprintf("%s,%s", hubAddrs[0], hubAddrs[1])))[0]
 	c.update("hub", func(s *swarm.ServiceSpec) { s.TaskTemplate.Placement.Constraints = []string{"node.hostname!=h1"} })
 	healAll := func(lab.Host) { c.must(c.lab.Heal(t.Context())) }
+	loseManagers := func(h lab.Host) { c.must(c.lab.LANCommand(t.Context(), "ip", "link", "set", h.Name, "down").Run()) }
+	partition := func(h lab.Host) { // the LAN interface keeps its carrier
+		loseManagers(h)
+		c.must(c.lab.PartitionClientLink(t.Context(), h))
+	}
+	reconnect := func(h lab.Host) { // the LAN returns first, before the node can learn of the replacement
+		c.must(c.lab.HealClientLink(t.Context(), h))
+		c.run(laptop, fmt.Sprintf("busybox arping -b -c 2 -I eth0 %s", hubAddrs[0]))
+		healAll(h)
+	}
 	c.step("drain", func(c *cluster) {
 		set := func(a swarm.NodeAvailability) func(lab.Host) {
 			return func(h lab.Host) { c.must(failover.SetAvailability(c.Context(), c.lab, h, a)) }
@@ -174,22 +184,22 @@ func TestServiceOnLAN(t *testing.T) {
 	})
 	c.step("power cut", func(c *cluster) {
 		task = c.survives(task, func(h lab.Host) {
-			c.must(c.lab.PowerCut(c.Context(), h), c.lab.ClearKernel(c.Context(), h))
+			// The lab keeps the kernel's state, in which the task's interface would keep responding.
+			namespace := filepath.Join(h.Dir, "exec", "netns", "task-"+task.ID)
+			c.must(c.lab.PowerCut(c.Context(), h), netns.Delete(namespace))
 		}, healAll)
 	})
+	c.step("partition", func(c *cluster) { task = c.survives(task, partition, reconnect) })
 	c.step("partition while the daemon is down", func(c *cluster) {
 		task = c.survives(task, func(h lab.Host) {
-			c.must(c.lab.KillDaemon(c.Context(), h), c.lab.Unplug(c.Context(), h),
-				c.lab.PartitionClientLink(c.Context(), h))
-		}, func(h lab.Host) {
-			c.must(c.lab.HealClientLink(c.Context(), h))
-			c.statusNames(h.Name)
-			healAll(h)
-		})
+			c.must(c.lab.KillDaemon(c.Context(), h))
+			partition(h)
+		}, reconnect)
 	})
 	c.step("the node loses only the managers", func(c *cluster) {
+		c.statusNames("!Another machine")
 		task = c.survives(task, func(h lab.Host) {
-			c.must(c.lab.Unplug(c.Context(), h))
+			loseManagers(h)
 			c.statusNames("uses " + hubAddrs[0].String())
 			c.laptopIsServed(h)
 			healAll(h)

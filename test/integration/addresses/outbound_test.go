@@ -159,7 +159,7 @@ func TestOutboundAddress(t *testing.T) {
 		c.leavesFrom(c.create("other", 1, lab.On("h4"))[0], lab.ClientLinkAddrs(4))
 	})
 	c.step("network policy", func(c *cluster) {
-		c.update("mail", labeled(labels.AllowTo, "partner.example, "+lab.ClientAddrs()[0].String()+":80"))
+		c.update("mail", labeled(labels.AllowTo, "partner.example, "+lab.ClientAddrs()[0].String()))
 		c.isRejected(task, lab.ClientAddrs()[1])
 		c.leavesFrom(task, lab.ClientLinkAddrs(3)[:1])
 		c.update("mail", labeled(labels.AllowTo, ""))
