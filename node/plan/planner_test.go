@@ -8,6 +8,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/moby/moby/api/types/swarm"
 	"pgregory.net/rapid"
 
 	"shoal/control/api"
@@ -73,7 +74,7 @@ func changeService(t *rapid.T, in *Input, first []*api.Service) {
 	s := rapid.SampledFrom(first).Draw(t, "service").Copy()
 	in.Services = slices.DeleteFunc(slices.Clone(in.Services),
 		func(o *api.Service) bool { return o.Spec.Name == s.Spec.Name })
-	switch rapid.IntRange(0, 8).Draw(t, "how") {
+	switch rapid.IntRange(0, 10).Draw(t, "how") {
 	case 0:
 		return
 	case 1:
@@ -90,6 +91,12 @@ func changeService(t *rapid.T, in *Input, first []*api.Service) {
 		s.Spec.Labels = drawnHTTPLabels(t, s.ID)
 	case 7:
 		s.Spec.Labels = withDrawnPolicy(t, nil)
+	case 8:
+		s.Spec.Labels = map[string]string{labels.Outbound: rapid.SampledFrom([]string{"n1", "n2"}).Draw(t, "gateway")}
+	case 9: // an address that the drawn records can have
+		s.Spec.Labels = map[string]string{labels.Address: "10.0.1." + fmt.Sprint(2+s.Spec.Name[1]-'0')}
+		s.Endpoint.VirtualIPs = []swarm.EndpointVirtualIP{
+			{NetworkID: "net0", Addr: netip.MustParsePrefix(s.Spec.Labels[labels.Address] + "/24")}}
 	}
 	in.Services = append(in.Services, s)
 }
