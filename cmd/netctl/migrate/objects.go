@@ -127,6 +127,13 @@ func (s *Swarm) sharedNetworks(spec swarm.ServiceSpec) (names []string) {
 func (p *Plan) planNetwork(r *transfer.Report, n *network.Network) {
 	there := p.to.Network(n.Name)
 	switch {
+	case api.HasParent(n.Driver):
+		// The subnets are in each node's config-only network, which the manager does not report. Both swarms would also
+		// assign addresses from the same ranges while the old tasks run.
+		r.Add(transfer.Stays, "network %s uses the driver %s, and both swarms would assign the same addresses on your "+
+			"LAN: remove its services from Docker Swarm, create the network on Shoal with --scope swarm, and deploy "+
+			"the services there", n.Name, n.Driver)
+		return
 	case n.Driver != overlayDriver:
 		r.Add(transfer.Stays, "network %s uses the driver %s, which Shoal does not support for services: use an "+
 			"overlay network or the host network", n.Name, n.Driver)

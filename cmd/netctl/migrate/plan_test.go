@@ -90,7 +90,7 @@ func TestMigrationReport(t *testing.T) {
 			old.run("db")
 			old.Unknown = map[string]string{"db": unknownField([]byte(`{"Spec": {"TaskTemplate": {"Colour": 1}}}`))}
 		},
-		"stays      network lan uses the driver macvlan": func(old, _ *Swarm) {
+		"stays      network lan uses the driver macvlan, and both swarms would assign": func(old, _ *Swarm) {
 			old.join(old.run("db"), "lan", "macvlan", "")
 		},
 		"network app gets new subnets": func(old, own *Swarm) {

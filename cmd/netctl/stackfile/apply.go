@@ -40,7 +40,10 @@ func (a *applier) removeService(ctx context.Context, have swarm.Service) error {
 }
 
 func (a *applier) createNetwork(ctx context.Context, name string, o client.NetworkCreateOptions) error {
-	_, err := a.cluster.NetworkCreate(ctx, name, o)
+	created, err := a.cluster.NetworkCreate(ctx, name, o)
+	for _, warning := range created.Warning {
+		fmt.Fprintf(a.warnings, "network %s: %s\n", name, warning)
+	}
 	return err
 }
 

@@ -130,7 +130,7 @@ func (r *recorder) removeService(_ context.Context, have swarm.Service) error {
 func (r *recorder) createNetwork(_ context.Context, name string, o dockerclient.NetworkCreateOptions) error {
 	return r.record(api.KindNetwork, name, network.CreateRequest{Name: name, Driver: o.Driver, Options: o.Options,
 		Labels: o.Labels, Internal: o.Internal, Attachable: o.Attachable, IPAM: o.IPAM, EnableIPv4: o.EnableIPv4,
-		EnableIPv6: o.EnableIPv6})
+		EnableIPv6: o.EnableIPv6, Scope: o.Scope})
 }
 
 func (r *recorder) updateNetwork(_ context.Context, have network.Network, update api.NetworkUpdate) error {

@@ -13,6 +13,8 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/client"
+
+	"shoal/control/api"
 )
 
 // networkDeployment is the part of a deployment for the stack's own networks, by name.
@@ -20,6 +22,8 @@ type networkDeployment struct {
 	deployment
 	wanted   map[string]client.NetworkCreateOptions
 	existing map[string]network.Network
+	// externalDrivers contains the drivers of the external networks.
+	externalDrivers map[string]string
 }
 
 // readNetworks also verifies that the external networks are usable.
@@ -28,33 +32,42 @@ func (d deployment) readNetworks(ctx context.Context) (networkDeployment, error)
 	if err != nil {
 		return networkDeployment{}, err
 	}
+	n := networkDeployment{d, own, map[string]network.Network{}, map[string]string{}}
 	for _, name := range external {
-		if err := d.checkExternal(ctx, name); err != nil {
+		if n.externalDrivers[name], err = d.checkExternal(ctx, name); err != nil {
 			return networkDeployment{}, err
 		}
 	}
-	n := networkDeployment{d, own, map[string]network.Network{}}
 	list, err := d.cluster.NetworkList(ctx, client.NetworkListOptions{Filters: inStack(d.name)})
 	for _, have := range list.Items {
+		if _, wanted := own[have.Name]; wanted && have.Scope == api.ScopeLocal {
+			return n, fmt.Errorf("network %s exists only on this node, so services cannot use it: remove it with "+
+				"netctl network rm %[1]s, and deploy the stack again", have.Name)
+		}
 		n.existing[have.Name] = have.Network
 	}
 	return n, err
 }
 
-func (d deployment) checkExternal(ctx context.Context, name string) error {
+func (d deployment) checkExternal(ctx context.Context, name string) (driver string, err error) {
 	if !container.NetworkMode(name).IsUserDefined() { // every node has it
-		return nil
+		return "", nil
 	}
 	found, err := d.cluster.NetworkInspect(ctx, name, client.NetworkInspectOptions{})
-	if errdefs.IsNotFound(err) {
-		return fmt.Errorf("network %q is declared as external, but could not be found: create it with "+
+	fix := "replace it with an overlay network"
+	switch n := found.Network; {
+	case errdefs.IsNotFound(err):
+		return "", fmt.Errorf("network %q is declared as external, but could not be found: create it with "+
 			"netctl network create -d overlay %[1]s", name)
+	case err != nil || n.Scope == api.ScopeSwarm:
+		return n.Driver, err
+	case n.ConfigOnly:
+		fix = "use a network that was created with --scope swarm --config-from " + name
+	case api.HasParent(n.Driver):
+		fix = "remove it, and re-create it with netctl network create -d " + n.Driver + " --scope swarm"
 	}
-	if err == nil && found.Network.Scope != "swarm" {
-		return fmt.Errorf("network %q is declared as external, but it is not in the right scope: it exists only on "+
-			"this node, so replace it with an overlay network", name)
-	}
-	return err
+	return "", fmt.Errorf("network %q is declared as external, but it is not in the right scope: it exists only on "+
+		"this node, so %s", name, fix)
 }
 
 // usedNetworks returns the requests for the networks that the stack owns, and the names of its external networks.
@@ -85,6 +98,9 @@ func (s *Stack) usedNetworks() (own map[string]client.NetworkCreateOptions, exte
 	for _, name := range sorted(own) {
 		o, n := own[name], s.networks[name]
 		o.Driver, o.EnableIPv4, o.EnableIPv6 = cmp.Or(o.Driver, "overlay"), n.EnableIPv4, n.EnableIPv6
+		if api.HasParent(o.Driver) {
+			o.Scope = api.ScopeSwarm
+		}
 		if n.Ipam.Driver != "" || len(n.Ipam.Config) > 0 {
 			o.IPAM = &network.IPAM{Driver: n.Ipam.Driver}
 		}
@@ -127,7 +143,7 @@ func (n networkDeployment) create(ctx context.Context) error {
 		have, exists := n.existing[name]
 		if !exists {
 			fmt.Fprintln(n.Progress, "Creating network", name)
-			if err := n.target.createNetwork(ctx, name, n.wanted[name]); err != nil {
+			if err := n.target.createNetwork(ctx, name, n.withReservations(n.wanted[name])); err != nil {
 				return failure(exists, "network", name, err)
 			}
 		} else if key := unmet(n.networks[name], n.wanted[name].IPAM, have); key != "" {

@@ -75,6 +75,7 @@ func (d networkDeployment) putServices(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	d.dropUnusableMACs(specs)
 	d.keepReplicas(specs, running)
 	d.dropAbsentDependencies(specs, running)
 	ids := map[string]string{}

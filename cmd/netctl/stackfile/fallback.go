@@ -59,6 +59,15 @@ func (s *prescan) noteOldLosses(at place, service string, m mapping) {
 			s.oldDrops = append(s.oldDrops, "service "+service+": "+key)
 		}
 	}
+	networks, _ := m["networks"].(map[string]any)
+	for _, name := range sorted(networks) {
+		on, _ := networks[name].(map[string]any)
+		for _, key := range []string{"ipv4_address", "ipv6_address"} {
+			if on[key] != nil {
+				s.oldDrops = append(s.oldDrops, "service "+service+": networks."+name+"."+key)
+			}
+		}
+	}
 	lose := func(key, value string) {
 		s.oldLoses = append(s.oldLoses, fmt.Sprintf("service %s: %s: %s", service, key, value))
 	}

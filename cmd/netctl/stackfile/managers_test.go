@@ -1,6 +1,7 @@
 package stackfile
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"net/netip"
@@ -14,6 +15,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"shoal/cmd/netctl/apispec"
+	"shoal/control/api"
 )
 
 // managers keeps what a deployment sends. The id of each object is its name. Networks, secrets and configs whose names
@@ -105,7 +107,11 @@ func (m *managers) NetworkInspect(_ context.Context, id string, _ client.Network
 
 func (m *managers) NetworkCreate(_ context.Context, name string, o client.NetworkCreateOptions) (
 	r client.NetworkCreateResult, _ error) {
-	m.networks[name] = network.Network{Name: name, Scope: "swarm", Driver: o.Driver, Internal: o.Internal,
+	scope := "swarm"
+	if api.HasParent(o.Driver) {
+		scope = cmp.Or(o.Scope, "local")
+	}
+	m.networks[name] = network.Network{Name: name, Scope: scope, Driver: o.Driver, Internal: o.Internal,
 		Attachable: o.Attachable, Options: o.Options, Labels: o.Labels, IPAM: *apispec.Filled(&o.IPAM),
 		EnableIPv6: *apispec.Filled(&o.EnableIPv6), EnableIPv4: o.EnableIPv4 == nil || *o.EnableIPv4}
 	return r, nil

@@ -47,9 +47,9 @@ func (n networkDeployment) updatePolicies(ctx context.Context, removesDefault bo
 	return nil
 }
 
-// warnAboutRemovedPolicy reports the lists that a deployment removes, such as a list from `service update`.
+// warnAboutRemovedPolicy reports the restrictions that a deployment removes, such as a list from `service update`.
 func (d deployment) warnAboutRemovedPolicy(current, next swarm.ServiceSpec) {
-	for _, label := range []string{labels.AllowFrom, labels.AllowTo} {
+	for _, label := range []string{labels.AllowFrom, labels.AllowTo, labels.Outbound} {
 		if value := current.Labels[label]; value != "" && next.Labels[label] == "" {
 			fmt.Fprintf(d.Warnings, "service %s: removing %s=%q, because the stack file does not contain that label\n",
 				next.Name, label, value)

@@ -35,10 +35,11 @@ type OneOff struct {
 	Job client.ServiceCreateOptions
 }
 
-// oneOffLabels are the labels that a one-off job inherits. Other labels could make it a backend of a proxy.
+// oneOffLabels are the labels that a one-off job inherits. Other labels could make it a backend of a proxy, or
+// give it the service's addresses.
 var oneOffLabels = []string{
 	api.LabelStack, convert.LabelImage, labels.Project, labels.ProjectMounts, labels.AllowFrom, labels.AllowTo,
-	labels.AllowMode, labels.Devices, labels.Socket, labels.Remote, labels.ConfirmLoss,
+	labels.AllowMode, labels.Devices, labels.Socket, labels.Remote, labels.ConfirmLoss, labels.Outbound,
 }
 
 // isOneOff reports whether a service, named as in the swarm, is replaced with a one-off job.

@@ -148,7 +148,7 @@ func (r *preview) compareService(current, next swarm.ServiceSpec, recreate bool)
 	if labels.UsesProxy(next.Labels) && !labels.UsesProxy(current.Labels) && !inRoutingMesh(current) {
 		c.Restarts = true // the tasks join the ingress network
 	}
-	c.Restarts = c.Restarts || !labels.SameTasks(current.Labels, next.Labels)
+	c.Restarts = c.Restarts || !labels.SameTasks(current.Labels, next.Labels) || changesAddressMode(current, next)
 	if next.Mode.ReplicatedJob != nil || next.Mode.GlobalJob != nil {
 		r.plan.Notes = append(r.plan.Notes, "service "+c.Name+": jobs run again on every deployment")
 	}

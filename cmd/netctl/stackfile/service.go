@@ -74,11 +74,13 @@ var waysOut = map[string][]string{
 		"cpu_rt_period", "cpu_rt_runtime", "cpu_shares", "cpuset", "memswap_limit", "mem_swappiness",
 		"oom_kill_disable", "storage_opt"},
 	"remove this key from the Compose file, or run the container with docker compose": {"annotations", "cgroup",
-		"cgroup_parent", "domainname", "ipc", "mac_address", "pid", "userns_mode", "uts"},
+		"cgroup_parent", "domainname", "ipc", "pid", "userns_mode", "uts"},
+	"remove this key, or attach the service to a macvlan network": {"mac_address"},
 }
 
 func (s *service) translate() {
 	inOlderForms(s.mapping, s.config)
+	s.macAddress()
 	for _, instead := range sorted(waysOut) {
 		for _, key := range waysOut[instead] {
 			if s.take(key) {
@@ -91,8 +93,8 @@ func (s *service) translate() {
 	if s.take("attach") {
 		s.note("attach applies only to docker compose up: use netctl service logs to see the output")
 	}
-	for _, step := range []func(){s.image, s.order, s.restart, s.resources, s.networks, s.ports, s.mounts,
-		s.privileges, s.devices, s.process, s.command, s.templates} {
+	for _, step := range []func(){s.image, s.order, s.restart, s.resources, s.networks, s.addresses, s.ports,
+		s.mounts, s.privileges, s.devices, s.process, s.command, s.templates} {
 		step()
 	}
 }
@@ -240,8 +242,10 @@ func (s *service) networks() {
 		}
 	}
 	for _, key := range sorted(s.config.Networks) {
-		for _, choice := range []string{"ipv4_address", "ipv6_address", "link_local_ips", "mac_address", "gw_priority",
-			"priority"} {
+		if s.at("networks", key).take("mac_address") {
+			s.cannot("networks.%s.mac_address is supported only on one macvlan network: remove this key", key)
+		}
+		for _, choice := range []string{"link_local_ips", "gw_priority", "priority"} {
 			if s.at("networks", key).take(choice) {
 				s.cannot("networks.%s.%s is not supported for services: connect to the service by name", key, choice)
 			}

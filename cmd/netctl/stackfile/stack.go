@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"net/netip"
 	"os"
 	"slices"
 	"strconv"
@@ -59,6 +60,12 @@ type Stack struct {
 	amendments map[string][]func(*swarm.ServiceSpec)
 	contents   map[string]map[string][]byte // by section first
 	networks   map[string]types.NetworkConfig
+	// staticAddrs lists the static addresses in the files, also those of services that are not deployed.
+	staticAddrs []netip.Addr
+	// addressHolders contains the service for each network key and static address.
+	addressHolders map[[2]string]string
+	// macNetworks lists the networks to which a service's mac_address may apply. It uses the names in the swarm.
+	macNetworks map[string][]string
 	// archives contains the project files by the names of their secrets.
 	archives map[string]*archive
 	// builds lists the build sections in project mode, sorted by service. PlanBuilds moves bases first.
@@ -78,6 +85,7 @@ type Stack struct {
 func newStack(name string) *Stack {
 	return &Stack{name: name, amendments: map[string][]func(*swarm.ServiceSpec){},
 		networks: map[string]types.NetworkConfig{}, archives: map[string]*archive{},
+		addressHolders: map[[2]string]string{}, macNetworks: map[string][]string{},
 		contents: map[string]map[string][]byte{"secrets": {}, "configs": {}}}
 }
 
@@ -313,6 +321,7 @@ func (s *Stack) translate(p *types.Project) error {
 		return err
 	}
 	s.noteUnused(p)
+	s.collectAddresses(p)
 	if len(p.Models) > 0 {
 		s.impossible = append(s.impossible, "models is not supported: run the model server as a service")
 	}

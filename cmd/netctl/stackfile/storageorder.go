@@ -1,19 +1,26 @@
 package stackfile
 
 import (
+	"fmt"
 	"slices"
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal/cmd/netctl/apispec"
 	"shoal/control/api"
+	"shoal/control/api/labels"
 )
 
 // inStorageOrder returns the keys of the services in the order of their deployment. The managers keep services that are
 // connected through volumes or paths on one node, but know only the services that exist. A new service therefore
 // follows a service with which it shares storage, and such a group starts with a service that has constraints.
-// Otherwise, the order is alphabetical. ids contains the existing services by name.
+// Otherwise, services with static addresses come first, so that no other service receives their addresses, and then the
+// order is alphabetical. ids contains the existing services by name.
 func inStorageOrder(specs map[string]swarm.ServiceSpec, ids map[string]string) (order []string) {
 	keys, storage := sorted(specs), map[string][]string{}
+	apispec.SortBy(keys, func(key string) string {
+		return fmt.Sprint(specs[key].Labels[labels.Address] == "", " ", key)
+	})
 	for key, spec := range specs {
 		if ids[spec.Name] != "" || spec.Mode.Global != nil || spec.Mode.GlobalJob != nil {
 			continue

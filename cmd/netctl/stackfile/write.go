@@ -213,11 +213,13 @@ func (w *writer) network(name string) string {
 	var pools []any
 	for _, p := range n.IPAM.Config {
 		apispec.Omit(&p.Gateway, p.Subnet.Addr().Next())
-		if w.assigns(p.Subnet) && !p.Gateway.IsValid() && !p.IPRange.IsValid() && len(p.AuxAddress) == 0 {
+		isRequired := api.HasParent(n.Driver) || w.hasStaticAddress(p.Subnet)
+		hasSettings := p.Gateway.IsValid() || p.IPRange.IsValid() || len(p.AuxAddress) > 0
+		if w.assigns(p.Subnet) && !isRequired && !hasSettings {
 			continue
 		}
 		pools = append(pools, mapping{"subnet": p.Subnet, "ip_range": p.IPRange, "gateway": p.Gateway,
-			"aux_addresses": p.AuxAddress})
+			"aux_addresses": withoutReservations(p.AuxAddress)})
 	}
 	body["ipam"] = mapping{"config": pools}
 	return w.declare("networks", name, body)
