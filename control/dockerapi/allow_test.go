@@ -104,7 +104,7 @@ func TestUnenforceablePolicyIsRejected(t *testing.T) {
 		"watch on host":       {labelSet{mode: "watch"}, attach("host"), "cannot be enforced on the host network"},
 		"enforce on host":     {labelSet{mode: "enforce"}, attach("host"), ""},
 		"none network":        {labelSet{from: "none", to: "none"}, attach("none"), ""},
-		"macvlan":             {labelSet{from: "none"}, attach("lan"), "network lan not found"},
+		"local macvlan":       {labelSet{from: "none"}, attach("lan"), "network lan not found"},
 		"bridge":              {labelSet{from: "none"}, attach("bridge"), "not supported"},
 		"stack outside":       {labelSet{from: "stack:80"}, plain, "not part of a stack"},
 		"stack inside":        {labelSet{from: "stack", api.LabelStack: "shop"}, plain, ""},

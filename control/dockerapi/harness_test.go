@@ -186,6 +186,7 @@ func (c *cluster) List() []network.Inspect {
 
 // Create makes a network of the node.
 func (c *cluster) Create(_ context.Context, n *api.Network) error {
+	n.DriverState = *n.Spec.DriverConfiguration
 	c.known = append(c.known, ShowBridge(n, nil))
 	return nil
 }

@@ -438,13 +438,14 @@ func TestOtherRefusals(t *testing.T) {
 			network.CreateRequest{Name: "i2", Driver: "overlay", Ingress: true, Attachable: true}, 400,
 			"ingress network cannot be attachable"},
 		{"config-only", "POST", "/networks/create", network.CreateRequest{Name: "x", ConfigOnly: true}, 501,
-			"config-only networks are not supported by this version: set the options on each network"},
+			"a config-only network requires --subnet"},
 		{"a service's label", "POST", "/networks/create",
 			`{"Name":"x","Driver":"overlay","Labels":{"shoal.lb.sticky":"1h"}}`, 400,
 			"label shoal.lb.sticky has no effect on a network: remove it, or set it on a service"},
 		{"made from another", "POST", "/networks/create",
 			`{"Name":"x","Driver":"overlay","ConfigFrom":{"Network":"y"}}`, 501,
-			"config-only networks are not supported by this version: set the options on each network"},
+			"--config-from is supported only for macvlan and ipvlan networks: add --driver, or set the options on " +
+				"the network itself"},
 		{"no identifier", "POST", "/networks/create",
 			`{"Name":"x","Options":{"` + api.VNIOption + `":"nonsense"}}`, 400,
 			`network x: invalid VXLAN identifier "nonsense"`},
@@ -453,7 +454,7 @@ func TestOtherRefusals(t *testing.T) {
 		{"predefined removed", "DELETE", "/networks/bridge", nil, 403,
 			"bridge is a pre-defined network and cannot be removed"},
 		{"driver", "POST", "/networks/create", network.CreateRequest{Name: "x", Driver: "weave"}, 501,
-			"network driver \"weave\" is not supported by this version: use overlay, or bridge, macvlan or ipvlan " +
+			"network driver \"weave\" is not supported by this version: use overlay, macvlan or ipvlan, or bridge " +
 				"for containers on one node"},
 		{"option of a bridge", "POST", "/networks/create",
 			network.CreateRequest{Name: "x", Driver: "bridge", Options: map[string]string{api.ICCOption: "never"}}, 400,
