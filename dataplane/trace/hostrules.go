@@ -37,6 +37,16 @@ func (t *tracer) filtered(w *walk, chains []ruleset.Chain, at ruleset.Hook, out 
 	return t.judge(w, w.at, chains, at, p)
 }
 
+// filteredLeaving applies filtered to each hook that a forwarded packet passes after routing.
+func (t *tracer) filteredLeaving(w *walk, out string) bool {
+	for _, at := range []ruleset.Hook{ruleset.Forward, ruleset.Postrouting, ruleset.Egress} {
+		if t.filtered(w, w.at.Rules, at, out) {
+			return true
+		}
+	}
+	return false
+}
+
 // judge ends the path if the rules of a namespace drop p, and adds a hop if they may drop it.
 func (t *tracer) judge(w *walk, in *Namespace, chains []ruleset.Chain, at ruleset.Hook, p ruleset.Packet) bool {
 	there, mayDrop := *w, ruleset.MayDrop

@@ -59,7 +59,7 @@ func (n *Namespace) owns(a netip.Addr) bool {
 func (n *Namespace) route(to netip.Addr) (link Interface, best Route, ok bool) {
 	for _, i := range n.Interfaces {
 		for _, p := range i.Addrs {
-			if p.Contains(to) && (!ok || p.Bits() > best.Dest.Bits()) {
+			if p.Contains(to) && !i.Down && (!ok || p.Bits() > best.Dest.Bits()) {
 				link, best, ok = i, Route{Dest: p.Masked(), Link: i.Name}, true
 			}
 		}
@@ -69,7 +69,7 @@ func (n *Namespace) route(to netip.Addr) (link Interface, best Route, ok bool) {
 			continue
 		}
 		for _, i := range n.Interfaces {
-			if i.Name == r.Link {
+			if i.Name == r.Link && !i.Down {
 				link, best, ok = i, r, true
 			}
 		}

@@ -55,6 +55,8 @@ type Namespace struct {
 	Service, Stack string         `json:",omitempty"`
 	// PolicyUnknown is set for a protected task whose node has not described its filters.
 	PolicyUnknown bool `json:"-"`
+	// Gateway is set for a task with an outbound gateway. Only the sender's gateway applies to a packet.
+	Gateway Gateway `json:"-"`
 }
 
 // Direct says which clients of published ports the node of their task answers itself: those that call one of these
@@ -78,6 +80,11 @@ type Interface struct {
 	// kernel itself passes frames between it and others of that parent.
 	Parent  string
 	Bridged bool
+	// LAN is the name of the cluster's macvlan or ipvlan network that the link is attached to. HostAddrs contains the
+	// addresses at which such a link reaches its own node. Down is set while the link cannot use its addresses.
+	LAN       string       `json:",omitempty"`
+	HostAddrs []netip.Addr `json:",omitempty"`
+	Down      bool         `json:",omitempty"`
 }
 
 // Route sends a destination out of a link, by way of a gateway if one is given.
@@ -177,4 +184,6 @@ type Path struct {
 	Dst netip.AddrPort
 	// Denial is set if network policy rejects the packet.
 	Denial *Denial `json:"-"`
+	// OnLAN is set if the path ends because of a task's interface on a LAN. Reason then already names the task.
+	OnLAN bool `json:"-"`
 }

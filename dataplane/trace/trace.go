@@ -29,11 +29,11 @@ func Trace(w World, p Packet) []Path {
 		return t.paths
 	}
 	start.at, t.sender = from, from
-	if p.FromOutside {
+	if !p.FromOutside {
+		t.send(start)
+	} else if !t.enterLAN(start) {
 		start.called = lb.Frontend{Addr: p.Dst.Addr(), Port: p.Dst.Port(), Protocol: p.Protocol}
 		t.arrive(start)
-	} else {
-		t.send(start)
 	}
 	return t.paths
 }
@@ -60,6 +60,8 @@ type walk struct {
 	loopback   bool // it was sent to a loopback address
 	sent       bool // the namespace itself sends it
 	published  bool // it has passed a published port
+	onLAN      bool // as in Path
+	snat       *snat
 	// egress is the sender's filter, while the packet is between the task and its node.
 	egress *netpolicy.Filter
 	denial *Denial
@@ -85,7 +87,7 @@ func (t *tracer) end(w walk, v Verdict, reason string) {
 	if len(t.paths) >= pathsMax {
 		return
 	}
-	p := Path{Hops: w.hops, Verdict: v, Reason: reason, Src: w.src, Dst: w.dst, Denial: w.denial}
+	p := Path{Hops: w.hops, Verdict: v, Reason: reason, Src: w.src, Dst: w.dst, Denial: w.denial, OnLAN: w.onLAN}
 	if w.at != nil {
 		p.At = w.at.where()
 	}
@@ -109,8 +111,11 @@ func (t *tracer) send(w walk) {
 	if !w.src.IsValid() && !w.at.owns(w.dst.Addr()) {
 		link, route, ok := w.at.route(w.dst.Addr())
 		if !ok {
-			t.end(w.addHop(routes, "none", "to "+w.dst.Addr().String()), NoRoute,
-				fmt.Sprintf("%s has no route to %s: they share no network", w.at.where(), w.dst.Addr()))
+			reason := fmt.Sprintf("%s has no route to %s: they share no network", w.at.where(), w.dst.Addr())
+			if i := slices.IndexFunc(w.at.Interfaces, func(i Interface) bool { return i.Down }); i >= 0 {
+				reason, w.onLAN = downReason(w.at, w.at.Interfaces[i]), true
+			}
+			t.end(w.addHop(routes, "none", "to "+w.dst.Addr().String()), NoRoute, reason)
 			return
 		}
 		w.src = w.at.source(link, route, w.dst.Addr())
@@ -275,6 +280,9 @@ func (t *tracer) forward(w walk) {
 		return
 	}
 	link, route, ok := w.at.route(w.dst.Addr())
+	if t.forwardOutbound(&w, link) {
+		return
+	}
 	if !ok {
 		t.end(w.addHop(routes, "none", "to "+w.dst.Addr().String()), NoRoute,
 			fmt.Sprintf("%s has no route to %s", w.at.where(), w.dst.Addr()))
@@ -285,10 +293,8 @@ func (t *tracer) forward(w walk) {
 			"tasks cannot connect over the ingress network: use a published port, or a shared overlay network")
 		return
 	}
-	for _, at := range []ruleset.Hook{ruleset.Forward, ruleset.Postrouting, ruleset.Egress} {
-		if t.filtered(&w, w.at.Rules, at, link.Name) {
-			return
-		}
+	if t.filteredLeaving(&w, link.Name) {
+		return
 	}
 	w = t.applyMasquerade(w, link, route)
 	next := w.dst.Addr()
@@ -330,6 +336,9 @@ func (t *tracer) answersItself(w walk, link Interface) (node string, direct bool
 
 // applyMasquerade replaces the source address if the namespace masquerades the packet.
 func (t *tracer) applyMasquerade(w walk, link Interface, route Route) walk {
+	if w.snat != nil {
+		return w.applySNAT(w.at.source(link, route, w.dst.Addr()))
+	}
 	why, table := "", natTable+" postrouting"
 	switch {
 	case w.masquerade:
@@ -415,84 +424,4 @@ func (t *tracer) deliver(w walk) {
 		reason += ", and no service publishes that port"
 	}
 	end("no listener", Refused, reason)
-}
-
-// crossLink follows a point-to-point link to another namespace of the node.
-func (t *tracer) crossLink(w walk, link Interface) {
-	far := t.namespace(w.at.Node, link.Peer)
-	if far == nil {
-		t.end(w, Unknown, fmt.Sprintf("the peer of interface %s is in an unknown namespace", link.Name))
-		return
-	}
-	w.at, w.in = far, far.linkToPeer(w.at.Path)
-	t.arrive(w)
-}
-
-// forwardOutside follows a link that is not part of an overlay network: to another namespace of the node, or to another
-// node, that has the next address, or else out of the cluster.
-func (t *tracer) forwardOutside(w walk, route Route, next netip.Addr) {
-	for i := range t.world.Namespaces {
-		n := &t.world.Namespaces[i]
-		in, beside := n.externalLink(next)
-		if n.Node == w.at.Node && n != w.at && n.Path != w.at.Path && beside {
-			w = w.addHop(routes, route.String(), "to "+n.where())
-			if f := w.at.Policy.Egress; f != nil && f.Interface == route.Link && n.Path == "" {
-				w.egress = f
-			}
-			w.at, w.in = n, in
-			t.arrive(w)
-			return
-		}
-	}
-	for i := range t.world.Namespaces {
-		n := &t.world.Namespaces[i]
-		in, beside := n.externalLink(next)
-		if n.Path == "" && n.Node != w.at.Node && beside && w.at.Path == "" {
-			w = w.addHop(routes, route.String(), "to node "+n.Node)
-			w.at, w.in = n, in
-			t.arrive(w)
-			return
-		}
-	}
-	t.end(w.addHop(routes, route.String(), "next hop "+next.String()), LeftCluster,
-		next.String()+" is outside the cluster")
-}
-
-// forwardOverlay follows the network's bridge to a local endpoint, or the forwarding entry of a remote one.
-func (t *tracer) forwardOverlay(w walk, link Interface, next netip.Addr) {
-	node := w.at.Node
-	if n := t.endpoint(node, link.Network, next); n != nil {
-		w = w.addHop("bridge br0", "network "+t.networkName(node, link.Network), "local endpoint "+next.String())
-		w.at, w.in = n, ""
-		t.arrive(w)
-		return
-	}
-	network, ok := t.network(node, link.Network)
-	if !ok {
-		t.end(w, Unknown, fmt.Sprintf("network %s is not set up on node %s", link.Network, node))
-		return
-	}
-	at := slices.IndexFunc(network.Peers, func(p Peer) bool { return p.Addr == next })
-	if at < 0 {
-		t.end(w.addHop(fmt.Sprintf("fdb vx%d", network.VNI), "network "+t.networkName(node, link.Network),
-			"no entry for "+next.String()), NoRoute,
-			fmt.Sprintf("node %s has no endpoint %s on network %s", node, next, t.networkName(node, link.Network)))
-		return
-	}
-	peer := network.Peers[at]
-	w = w.addHop(fmt.Sprintf("fdb vx%d", network.VNI),
-		fmt.Sprintf("neighbour %s lladdr %s, fdb dst %s", peer.Addr, peer.MAC, peer.VTEP),
-		fmt.Sprintf("VXLAN %d to %s%s", network.VNI, peer.VTEP, named(peer.VTEPNode)))
-	via := t.tunnel(node, func(via Tunnel) bool { return via.Peer == peer.VTEPNode })
-	w, up := t.crossTunnel(w, via)
-	if !up || t.tunnelFiltered(&w, peer, network.Port, via) {
-		return
-	}
-	far := t.endpoint(peer.VTEPNode, link.Network, next)
-	if far == nil {
-		t.end(w, Unknown, fmt.Sprintf("the rest of the path on node %s is unknown", peer.VTEP))
-		return
-	}
-	w.at, w.in = far, ""
-	t.arrive(w)
 }
