@@ -171,7 +171,7 @@ func printLive(w io.Writer, r diag.Route) {
 		if r.Protocol == "ping" {
 			packet = at.Src.Addr().String() + " > " + at.Dst.Addr().String()
 		}
-		if at.VNI != 0 {
+		if at.InVXLAN() {
 			packet += fmt.Sprintf(" in VXLAN %d to %s", at.VNI, at.VTEP)
 		}
 		row(w, fmt.Sprintf("  %d", n+1), at.Where, link, packet,
@@ -210,6 +210,8 @@ func traceVerdict(r diag.Route, p trace.Path) string {
 		text += ", which sees " + p.Src.String() + " as the client"
 	case p.Verdict == trace.Delivered:
 		text += ", which sees the client's own address"
+	case p.Verdict == trace.LeftCluster && p.Src.IsValid():
+		text += ", from " + p.Src.String()
 	}
 	if p.Reason != "" {
 		text += ": " + p.Reason

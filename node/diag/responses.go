@@ -197,6 +197,9 @@ type Sighting struct {
 	At time.Time
 }
 
+// InVXLAN reports whether the packet was encapsulated. The VNI cannot tell, because outbound gateways use VNI 0.
+func (s Sighting) InVXLAN() bool { return s.VTEP.IsValid() }
+
 // Traffic is the traffic of flows to a service.
 type Traffic struct {
 	// Connections counts new flows of any protocol.

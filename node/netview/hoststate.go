@@ -9,7 +9,9 @@ import (
 	"shoal/dataplane/lb"
 	"shoal/dataplane/sockdiag"
 	"shoal/dataplane/trace"
+	"shoal/overlay/netns"
 	"shoal/overlay/rtnl"
+	"shoal/overlay/vxlan"
 )
 
 // observe reads from the kernel what is not in the desired state: the node's own addresses and routes, the rules of
@@ -46,7 +48,28 @@ func (s *Sources) observe(ctx context.Context) (observed, error) {
 	for _, l := range s.Syncer.Locals() {
 		o.observeSockets(l.Namespace)
 	}
+	o.down = downOnLAN(s.Syncer.Desired().Overlay.Sandboxes)
 	return o, nil
+}
+
+// downOnLAN returns the guarded interfaces that cannot carry packets. The VRRP process enables and disables them, so
+// the desired state does not contain that fact. An interface that cannot be read counts as down.
+func downOnLAN(sandboxes []vxlan.Sandbox) map[vxlan.LinkID]bool {
+	down := map[vxlan.LinkID]bool{}
+	for _, sb := range sandboxes {
+		for _, i := range sb.Interfaces {
+			if i.LAN == "" {
+				continue
+			}
+			var link *net.Interface
+			err := netns.Do(sb.Namespace, func() (err error) {
+				link, err = net.InterfaceByName(i.Name)
+				return err
+			})
+			down[vxlan.LinkID{Namespace: sb.Namespace, Name: i.Name}] = err != nil || link.Flags&net.FlagRunning == 0
+		}
+	}
+	return down
 }
 
 // observeSockets reads the listening ports of a namespace. After an error, such as for one that is gone, they are

@@ -192,11 +192,11 @@ func (f *watchers) step(at diag.Sighting) int {
 	starts := func(p trace.Path) bool { return len(p.Hops) > 0 && p.Hops[0].Where == at.Where }
 	ends := func(p trace.Path) bool { return p.At == at.Where }
 	switch {
-	case at.VNI == 0 && at.Out && slices.ContainsFunc(f.paths, starts):
+	case !at.InVXLAN() && at.Out && slices.ContainsFunc(f.paths, starts):
 		return 0
-	case at.VNI == 0 && !at.Out && slices.ContainsFunc(f.paths, ends):
+	case !at.InVXLAN() && !at.Out && slices.ContainsFunc(f.paths, ends):
 		return 4
-	case at.VNI == 0:
+	case !at.InVXLAN():
 		return 2
 	case at.Out || at.Node == f.order[0]: // it leaves the node in the tunnel
 		return 3
@@ -221,6 +221,9 @@ func (s *Sources) watch(
 		if n.Balancer != nil {
 			names[n.Namespace] = node + "/" + meshName
 		}
+	}
+	for _, d := range desired.Overlay.HostDevices { // a node without overlay networks can have an outbound tunnel
+		vxlan = cmp.Or(vxlan, d.Tunnel.Port)
 	}
 	for _, l := range s.Syncer.Locals() {
 		names[l.Namespace] = node + "/" + (&worldBuilder{s: s}).taskName(l.Task.ID)

@@ -25,6 +25,8 @@ func plannedWays() []trace.Path {
 	return []trace.Path{way("h2/web.2", "10.0.1.4:80"), way("h3/web.3", "10.0.1.5:80")}
 }
 
+var vtep = netip.MustParseAddr("192.0.2.2")
+
 func seen(where, src, dst string) diag.Sighting {
 	node, _, _ := strings.Cut(where, "/")
 	return diag.Sighting{Node: node, Where: where, Src: netip.MustParseAddrPort(src), Dst: netip.MustParseAddrPort(dst)}
@@ -33,7 +35,15 @@ func seen(where, src, dst string) diag.Sighting {
 func TestCompare(t *testing.T) {
 	const client, two, three = "10.0.1.3:4000", "10.0.1.4:80", "10.0.1.5:80"
 	inner := seen("h2/web.2", client, two)
-	inner.VNI = 4097
+	inner.VTEP = vtep // with VNI 0, as for an outbound gateway
+	const outside = "198.51.100.9:80"
+	viaGateway := []trace.Path{{Verdict: trace.LeftCluster, At: "h2", Src: netip.MustParseAddr("192.0.2.80"),
+		Dst: netip.MustParseAddrPort(outside), Hops: []trace.Hop{{Where: "h2", Table: trace.OutboundTable}}}}
+	leavesFrom := func(src string) []diag.Sighting {
+		out := seen("h2", src, outside)
+		out.Out = true
+		return []diag.Sighting{seen("h2", "248.0.1.7:4000", outside), out}
+	}
 	refusal := []trace.Path{
 		{
 			Verdict: trace.Refused,
@@ -68,6 +78,9 @@ func TestCompare(t *testing.T) {
 		{"no reply", plannedWays(), "no answer",
 			[]diag.Sighting{seen("h1/web.1", client, two), seen("h2/web.2", client, two)}, nil, 1,
 			"the packet arrived at h2/web.2, but the sender received no reply"},
+		{"the gateway's address", viaGateway, "connected", leavesFrom("192.0.2.80:4000"), nil, 1, ""},
+		{"another outbound address", viaGateway, "connected", leavesFrom("192.0.2.2:4000"), nil, 1,
+			"the packet left h2 from 192.0.2.2 instead of 192.0.2.80"},
 		{"a node that does not watch", plannedWays(), "connected", []diag.Sighting{seen("h1/web.1", client, two)},
 			[]string{"h2"}, 1, "the packet could not be captured on h2"},
 		{"a refusal by the sender's kernel", refusal, "refused", nil, nil, 1, ""},
@@ -91,9 +104,9 @@ func TestSightingsOfOneTime(t *testing.T) {
 	way := []diag.Sighting{
 		{Node: "h1", Where: "h1/web.1", Link: "eth1", Out: true},
 		{Node: "h1", Where: "h1/network app", Link: "sv1"},
-		{Node: "h1", Where: "h1", Link: "sf1", VNI: 4097},
-		{Node: "h1", Where: "h1", Link: "eth0", VNI: 4097, Out: true},
-		{Node: "h3", Where: "h3", Link: "eth0", VNI: 4097},
+		{Node: "h1", Where: "h1", Link: "sf1", VTEP: vtep},
+		{Node: "h1", Where: "h1", Link: "eth0", VTEP: vtep, Out: true},
+		{Node: "h3", Where: "h3", Link: "eth0", VTEP: vtep},
 		{Node: "h3", Where: "h3/network app", Link: "fp0"},
 		{Node: "h3", Where: "h3/web.3", Link: "eth1"},
 	}

@@ -40,7 +40,7 @@ func liveMatches(l *diag.Live, p trace.Path) bool {
 	switch p.Verdict {
 	case trace.Delivered, trace.Refused, trace.LeftCluster:
 		if slices.ContainsFunc(l.Sightings,
-			func(at diag.Sighting) bool { return at.Where == p.At && at.Dst == p.Dst && at.VNI == 0 }) {
+			func(at diag.Sighting) bool { return at.Where == p.At && at.Dst == p.Dst && !at.InVXLAN() }) {
 			return true
 		}
 		// If the sender's own kernel refuses the packet, or answers a ping, no link sees it.
@@ -67,7 +67,12 @@ func liveDifference(l *diag.Live, p trace.Path, blind []string) string {
 			return fmt.Sprintf("the packet was not seen at %s, which is on the expected path", h.Where)
 		}
 	}
+	viaGateway := slices.ContainsFunc(p.Hops, func(h trace.Hop) bool { return h.Table == trace.OutboundTable })
 	for _, at := range l.Sightings {
+		leaves := p.Verdict == trace.LeftCluster && at.Where == p.At && at.Out && !at.InVXLAN()
+		if viaGateway && leaves && at.Src.Addr() != p.Src {
+			return fmt.Sprintf("the packet left %s from %s instead of %s", p.At, at.Src.Addr(), p.Src)
+		}
 		if at.Where == p.At && at.Dst == p.Dst && p.Src.IsValid() && p.Verdict == trace.Delivered &&
 			at.Src.Addr() != p.Src {
 			return fmt.Sprintf("%s sees the client address %s instead of %s", p.At, at.Src.Addr(), p.Src)

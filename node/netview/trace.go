@@ -70,7 +70,7 @@ func (s *Sources) Trace(ctx context.Context, q url.Values) (diag.Route, error) {
 	}
 	if unknown != nil {
 		out.Paths = []trace.Path{*unknown}
-		out.Notes = s.tunnelNotes(out.Paths)
+		out.Notes = append(s.tunnelNotes(out.Paths), s.gatewayNotes(o)...)
 		return out, nil
 	}
 	w := &tracer{s: s, packet: p, to: to, parts: map[string]nodeState{}, failed: map[string]error{}}
@@ -175,20 +175,23 @@ func (w *tracer) toEach(o observed) (paths []trace.Path) {
 	return paths
 }
 
-// reached returns the other nodes on the paths that were not queried yet.
+// reached returns the other nodes that were not queried yet: those on the paths, and those that may have the
+// destination on a LAN.
 func (w *tracer) reached() []string {
-	ids := map[string]bool{}
+	ids := w.s.lanNodes(w.to)
 	for _, p := range w.paths {
 		for _, h := range append(slices.Clip(p.Hops), trace.Hop{Where: p.At}) {
 			name, _, _ := strings.Cut(h.Where, "/")
-			id, err := w.s.nodeID(name)
-			_, known := w.parts[id]
-			if err == nil && id != w.s.NodeID && !known && w.failed[id] == nil {
-				ids[id] = true
+			if id, err := w.s.nodeID(name); err == nil {
+				ids = append(ids, id)
 			}
 		}
 	}
-	return slices.Sorted(maps.Keys(ids))
+	slices.Sort(ids)
+	return slices.DeleteFunc(slices.Compact(ids), func(id string) bool {
+		_, known := w.parts[id]
+		return id == w.s.NodeID || known || w.failed[id] != nil
+	})
 }
 
 func (w *tracer) notes() (out []string) {
@@ -325,14 +328,20 @@ func (s *Sources) explain(
 		}
 		// An overlay address on another network takes the default route, where the egress filter rejects it.
 		leaves := p.Verdict == trace.LeftCluster || p.Denial != nil && p.Denial.Server == nil
-		if !leaves && p.Verdict != trace.NoRoute {
+		if p.OnLAN || !leaves && p.Verdict != trace.NoRoute {
 			continue
 		}
 		owner, network := s.ownerOf(p.Dst.Addr())
-		switch {
+		if s.isLAN(network) { // a sender does not have to be attached to a LAN
+			network = ""
+		}
+		switch vacant := s.vacantService(p.Dst.Addr()); {
 		case network != "" && !on[network]:
 			p.Reason = fmt.Sprintf("%s is %s on network %s, and %s is not on that network", p.Dst.Addr(), owner,
 				network, who)
+		case vacant != nil && p.Denial == nil:
+			p.Reason = fmt.Sprintf("%s is the address of service %s, which has no running task", p.Dst.Addr(),
+				vacant.Spec.Name)
 		case network == "" && p.Verdict == trace.NoRoute && onlyInternal(from.task):
 			p.Reason = who + " is only on internal networks, which have no external connectivity"
 		}

@@ -24,6 +24,8 @@ type observed struct {
 	routes []trace.Route
 	// listens are the listening ports by namespace. Namespaces that could not be read are missing.
 	listens map[string][]trace.Listen
+	// down contains the interfaces of tasks on a LAN that are disabled or have no carrier.
+	down map[vxlan.LinkID]bool
 	// rules are those of other firewalls on the host, and the user's.
 	rules []ruleset.Chain
 	// sender is the policy of the task that sends the packet, with the addresses of its resolved names.
@@ -83,7 +85,9 @@ func (b *worldBuilder) self() {
 	host := trace.Namespace{Node: name, Routes: b.o.routes, Firewall: b.translation[""], Listens: b.o.listens[""],
 		Rules: b.o.rules, Unmodeled: b.s.Syncer.Unmodeled()}
 	for _, link := range mapKeys(b.o.addrs) {
-		host.Interfaces = append(host.Interfaces, trace.Interface{Name: link, Addrs: b.o.addrs[link]})
+		sub := b.hostDevice(link).Sub
+		host.Interfaces = append(host.Interfaces,
+			trace.Interface{Name: link, Addrs: b.o.addrs[link], Parent: sub.Parent, Bridged: sub.Mode == "bridge"})
 	}
 	b.addTunnel(&host)
 	b.joinMesh(&host, b.ingressNamespace())
@@ -196,6 +200,7 @@ func (b *worldBuilder) addSandbox(node string, sb vxlan.Sandbox) {
 		Balancer: driver.Name(), Tables: driver.Tables(),
 		Firewall: b.translation[sb.Namespace], Listens: b.o.listens[sb.Namespace],
 		StandsBy: b.s.Tasks[sb.ID] != nil && b.s.Tasks[sb.ID].StandsBy(), Policy: b.policyOf(sb.ID),
+		Gateway: b.gatewayOf(sb.ID),
 		Holds: slices.ContainsFunc(b.records,
 			func(r endpoint.Record) bool { return r.Key == sb.ID && r.Value.State == endpoint.Holding }),
 	}
@@ -207,8 +212,7 @@ func (b *worldBuilder) addSandbox(node string, sb vxlan.Sandbox) {
 		ns.Service, ns.Stack = ref.Name, ref.Stack
 	}
 	for _, i := range sb.Interfaces {
-		ns.Interfaces = append(ns.Interfaces, trace.Interface{Name: i.Name, Addrs: i.Addrs, Network: i.NetworkID,
-			Parent: i.Sub.Parent, Bridged: i.Sub.Mode == "bridge"})
+		ns.Interfaces = append(ns.Interfaces, b.taskInterface(sb.Namespace, i))
 	}
 	for _, r := range sb.Routes {
 		if r.Table != 0 {

@@ -88,6 +88,9 @@ func (s *Sources) endpoints() []diag.Endpoint {
 	out := []diag.Endpoint{}
 	for _, r := range view.All() {
 		for _, a := range r.Value.Attachments {
+			if a.NetworkID == netsync.HeldAddrs { // not a network
+				continue
+			}
 			e := diag.Endpoint{
 				Network: s.network(a.NetworkID), Service: r.Value.ServiceName,
 				State: r.Value.State.String(), Addrs: a.Addrs, MAC: a.MAC, Node: s.node(r.Owner), VTEP: r.Value.VTEP,
