@@ -67,7 +67,7 @@ func (t *tracer) forwardOutbound(w *walk, link Interface) (done bool) {
 // forwardToGateway follows a packet through the tunnel to the gateway node.
 func (t *tracer) forwardToGateway(w walk, s *hostfirewall.OutboundSource) {
 	link, g := w.at.Firewall.Outbound.Link, t.sender.Gateway
-	w = w.addHop("rules", fmt.Sprintf("from %s lookup %d", s.Addr, s.Table), "dev "+link+", to the "+g.Name)
+	w = w.addHop("rules", fmt.Sprintf("from %s lookup %d", s.Addr, s.Table), "dev "+link+" (gateway: "+g.Name+")")
 	if t.filteredLeaving(&w, link) {
 		return
 	}
