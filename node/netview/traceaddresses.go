@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"shoal/control/api"
 	"shoal/dataplane/trace"
 	"shoal/overlay/endpoint"
@@ -71,13 +73,25 @@ func (s *Sources) gatewayNotes(from origin) []string {
 // lanNodes returns the nodes whose tasks may have one of the addresses on a macvlan or ipvlan network. A worker does
 // not know the driver of a network that its own tasks do not use.
 func (s *Sources) lanNodes(addrs []netip.AddrPort) (ids []string) {
+	listed := func(a netip.Addr) bool {
+		return slices.ContainsFunc(addrs, func(to netip.AddrPort) bool { return to.Addr() == a })
+	}
 	for _, r := range s.View().All() {
 		for _, a := range r.Value.Attachments {
-			if n := s.Networks[a.NetworkID]; r.Key == endpoint.NodeKey || n != nil && !api.IsLAN(&n.Network) {
-				continue
-			}
-			if slices.ContainsFunc(addrs, func(to netip.AddrPort) bool { return slices.Contains(a.Addrs, to.Addr()) }) {
+			n := s.Networks[a.NetworkID]
+			if r.Key != endpoint.NodeKey && (n == nil || api.IsLAN(&n.Network)) && slices.ContainsFunc(a.Addrs, listed) {
 				ids = append(ids, r.Owner)
+			}
+		}
+	}
+	if s.Manager == nil {
+		return ids
+	}
+	for _, t := range s.Manager.Tasks() { // a task that waits for its address has no endpoint record
+		for _, a := range t.NetworksAttachments {
+			if t.NodeID != "" && t.DesiredState == swarm.TaskStateRunning && api.IsLAN(&a.Network) &&
+				slices.ContainsFunc(a.Addresses, func(p netip.Prefix) bool { return listed(p.Addr()) }) {
+				ids = append(ids, t.NodeID)
 			}
 		}
 	}
