@@ -39,6 +39,11 @@ func TestCompare(t *testing.T) {
 	const outside = "198.51.100.9:80"
 	viaGateway := []trace.Path{{Verdict: trace.LeftCluster, At: "h2", Src: netip.MustParseAddr("192.0.2.80"),
 		Dst: netip.MustParseAddrPort(outside), Hops: []trace.Hop{{Where: "h2", Table: trace.OutboundTable}}}}
+	rejected := func(dst string) []trace.Path {
+		return []trace.Path{{Verdict: trace.Refused, At: "h2", Dst: netip.MustParseAddrPort(dst),
+			Hops: viaGateway[0].Hops}}
+	}
+	const ping = "198.51.100.9:0"
 	leavesFrom := func(src string) []diag.Sighting {
 		out := seen("h2", src, outside)
 		out.Out = true
@@ -81,6 +86,11 @@ func TestCompare(t *testing.T) {
 		{"the gateway's address", viaGateway, "connected", leavesFrom("192.0.2.80:4000"), nil, 1, ""},
 		{"another outbound address", viaGateway, "connected", leavesFrom("192.0.2.2:4000"), nil, 1,
 			"the packet left h2 from 192.0.2.2 instead of 192.0.2.80"},
+		{"a ping without a gateway", rejected(ping), "no answer", []diag.Sighting{seen("h2", client, ping)}, nil, 1, ""},
+		{"a datagram without a gateway", rejected(outside), "no route", leavesFrom(client)[:1], nil, 1, ""},
+		{"a missing rejection", rejected(outside), "no answer", leavesFrom(client)[:1], nil, 1, `expected "refused"`},
+		{"a disabled LAN interface", []trace.Path{{Verdict: trace.LeftCluster, At: "h1", OnLAN: true}}, "no answer",
+			nil, nil, 1, ""},
 		{"a node that does not watch", plannedWays(), "connected", []diag.Sighting{seen("h1/web.1", client, two)},
 			[]string{"h2"}, 1, "the packet could not be captured on h2"},
 		{"a refusal by the sender's kernel", refusal, "refused", nil, nil, 1, ""},

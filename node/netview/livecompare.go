@@ -43,6 +43,9 @@ func liveMatches(l *diag.Live, p trace.Path) bool {
 			func(at diag.Sighting) bool { return at.Where == p.At && at.Dst == p.Dst && !at.InVXLAN() }) {
 			return true
 		}
+		if p.OnLAN && l.Outcome == string(livetrace.NoAnswer) { // without a response to ARP, the packet is never sent
+			return true
+		}
 		// If the sender's own kernel refuses the packet, or answers a ping, no link sees it.
 		return len(l.Sightings) == 0 && (p.Verdict == trace.Refused && l.Outcome == string(livetrace.Refused) ||
 			p.Dst.Addr().IsLoopback() && l.Outcome == string(livetrace.Answered))
@@ -92,6 +95,13 @@ func verdictDiffers(p trace.Path, outcome string) string {
 		}
 	case trace.Refused:
 		expected = []livetrace.Outcome{livetrace.Refused}
+		// A lost gateway rejects all but TCP with ICMP. A UDP socket reports that as no route, and a ping ignores it.
+		if n := len(p.Hops); n > 0 && p.Hops[n-1].Table == trace.OutboundTable {
+			expected = append(expected, livetrace.NoRoute)
+			if p.Dst.Port() == 0 {
+				expected = append(expected, livetrace.NoAnswer)
+			}
+		}
 	case trace.NoRoute:
 		expected = []livetrace.Outcome{livetrace.NoRoute, livetrace.NoAnswer}
 	default:
