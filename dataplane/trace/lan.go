@@ -10,8 +10,8 @@ func (i Interface) has(a netip.Addr) bool {
 	return slices.ContainsFunc(i.Addrs, func(p netip.Prefix) bool { return p.Addr() == a })
 }
 
-// lanTask returns the task that has an address on a macvlan or ipvlan network of the cluster, or nil. A replacement task
-// has the same address while it waits, so an interface that is up takes precedence.
+// lanTask returns the task that has an address on a macvlan or ipvlan network of the cluster, or nil. A replacement
+// task has the same address while it waits, so an interface that is up takes precedence.
 func (t *tracer) lanTask(a netip.Addr) (task *Namespace, link Interface) {
 	for i := range t.world.Namespaces {
 		for _, l := range t.world.Namespaces[i].Interfaces {

@@ -79,7 +79,8 @@ func (s *Sources) lanNodes(addrs []netip.AddrPort) (ids []string) {
 	for _, r := range s.View().All() {
 		for _, a := range r.Value.Attachments {
 			n := s.Networks[a.NetworkID]
-			if r.Key != endpoint.NodeKey && (n == nil || api.IsLAN(&n.Network)) && slices.ContainsFunc(a.Addrs, listed) {
+			mayBeLAN := n == nil || api.IsLAN(&n.Network)
+			if r.Key != endpoint.NodeKey && mayBeLAN && slices.ContainsFunc(a.Addrs, listed) {
 				ids = append(ids, r.Owner)
 			}
 		}
