@@ -194,8 +194,12 @@ func (a *API) inspectNetwork(w http.ResponseWriter, r *http.Request, vars map[st
 	n, err := pickNetwork(a.networksLike(vars["id"]), vars["id"], scope)
 	if api.KindOf(err) == api.NotFound && scope == scopeSwarm && notManager(a.cfg.Lifecycle.Info()) == nil {
 		if own, missing := pickNetwork(a.networksLike(vars["id"]), vars["id"], api.ScopeLocal); missing == nil {
+			flag := "--driver overlay"
+			if api.HasParent(own.Driver) || own.ConfigOnly {
+				flag = "--scope swarm"
+			}
 			err = api.Errorf(api.NotFound, "%w in the swarm: the %s network with that name is local to this node, "+
-				"and services require a network created with --driver overlay", err, own.Driver)
+				"and services require a network created with %s", err, own.Driver, flag)
 		}
 		n, err = inspectNodeNetwork(vars["id"], err)
 	}

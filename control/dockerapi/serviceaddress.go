@@ -94,8 +94,8 @@ func (c addressCheck) checkStatic(addr netip.Addr) error {
 
 // addressTakenError is the conflict with the holder of an address.
 type addressTakenError struct {
-	addr            netip.Addr
-	network, holder string
+	// addr is an IP address or a MAC address.
+	addr, network, holder string
 	// key identifies a holder that a deployer may not see.
 	key api.Key
 }
@@ -118,7 +118,7 @@ func hideAddressHolder(ctx context.Context, v *store.View, err error) error {
 // checkFree accepts an address that its holder is giving up, because the allocator waits for that.
 func (c addressCheck) checkFree(n *api.Network, addr netip.Addr) error {
 	taken := func(holder string, key api.Key) error {
-		return api.Errorf(api.Conflict, "%w", &addressTakenError{addr, n.Spec.Name, holder, key})
+		return api.Errorf(api.Conflict, "%w", &addressTakenError{addr.String(), n.Spec.Name, holder, key})
 	}
 	service, task, _ := c.v.AddressHolders(n.ID, addr)
 	for _, other := range c.v.ServicesByNetwork(n.ID) {
@@ -171,8 +171,8 @@ func (c addressCheck) checkMAC(mac string) error {
 	}
 	for _, other := range c.v.ServicesByNetwork(macvlans[0].ID) {
 		if other.ID != c.s.ID && labels.MACOf(other.Spec.Labels) == mac {
-			return api.Errorf(api.Conflict, "the MAC address %s on network %s is already used by service %s: choose "+
-				"another MAC address", mac, macvlans[0].Spec.Name, other.Spec.Name)
+			return api.Errorf(api.Conflict, "%w",
+				&addressTakenError{mac, macvlans[0].Spec.Name, "service " + other.Spec.Name, api.KeyOf(other)})
 		}
 	}
 	return nil
