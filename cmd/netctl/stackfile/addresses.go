@@ -2,6 +2,7 @@ package stackfile
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -32,27 +33,34 @@ func staticAddressesOf(config types.ServiceConfig) (all []staticAddress) {
 	return slices.DeleteFunc(all, func(a staticAddress) bool { return a.text == "" })
 }
 
-// addresses translates the static addresses into one label. An invalid address stops the deployment, because other
-// services and machines depend on it.
+// addresses translates the static addresses into one label. docker stack deploy accepts an invalid address, so only a
+// conflict always stops the deployment.
 func (s *service) addresses() {
 	var entries, keys []string
 	for _, a := range staticAddressesOf(s.config) {
 		s.at("networks", a.network).take(a.key)
-		if addr, err := s.parseAddress(a); err != nil {
-			s.cannotDrop(true, "networks.%s.%s: %v", a.network, a.key, err)
+		addr, err := s.parseAddress(a)
+		key := [2]string{a.network, addr.String()}
+		if holder, taken := s.addressHolders[key]; err != nil {
+			s.cannot("networks.%s.%s: %v", a.network, a.key, err)
+		} else if taken {
+			s.cannotDrop(true, "networks.%s.%s: %s is already used by service %s: choose another address", a.network,
+				a.key, addr, holder)
 		} else {
+			s.addressHolders[key] = s.config.Name
 			entries, keys = append(entries, addr.String()), append(keys, a.key)
 		}
 	}
 	if len(entries) > 0 {
 		slices.Sort(entries)
 		slices.Sort(keys)
+		s.hasAddressKeys[s.nameOf(s.config.Name, "")] = s.at("deploy", "labels")[labels.Address] == nil
 		s.label(strings.Join(slices.Compact(keys), " and "), labels.Address, strings.Join(entries, ","))
 	}
 }
 
 // parseAddress checks what the managers cannot check. The label names no network, so they would apply an address to
-// another network of the service. They also do not see the services that this deployment omits.
+// another network of the service.
 func (s *service) parseAddress(a staticAddress) (netip.Addr, error) {
 	addr, err := netip.ParseAddr(a.text)
 	if err != nil || addr.Is4() != (a.key == "ipv4_address") || addr.Is4In6() || addr.Zone() != "" {
@@ -66,12 +74,28 @@ func (s *service) parseAddress(a staticAddress) (netip.Addr, error) {
 		return addr, fmt.Errorf("no subnet of network %s contains %s: change the address, or add the subnet to the "+
 			"network's ipam.config", a.network, addr)
 	}
-	key := [2]string{a.network, addr.String()}
-	if holder, taken := s.addressHolders[key]; taken {
-		return addr, fmt.Errorf("%s is already used by service %s: choose another address", addr, holder)
-	}
-	s.addressHolders[key] = s.config.Name
 	return addr, nil
+}
+
+// dropAddressesDuringUpgrade omits ipv4_address and ipv6_address while a node is too old for them, as the release of
+// that node does. If the user cannot list the nodes, the managers decide.
+func (d deployment) dropAddressesDuringUpgrade(ctx context.Context, specs map[string]swarm.ServiceSpec,
+	running []swarm.Service) {
+	inUse := slices.ContainsFunc(running, func(s swarm.Service) bool { return s.Spec.Labels[labels.Address] != "" })
+	if len(d.hasAddressKeys) == 0 || inUse {
+		return
+	}
+	nodes, _ := d.cluster.NodeList(ctx, client.NodeListOptions{})
+	old := slices.IndexFunc(nodes.Items, func(n swarm.Node) bool {
+		return n.Description.Hostname != "" && api.VersionOf(n.Description) < labels.AddressVersion
+	})
+	for _, key := range sorted(specs) {
+		if spec := specs[key]; old >= 0 && d.hasAddressKeys[spec.Name] {
+			delete(spec.Labels, labels.Address)
+			fmt.Fprintf(d.Warnings, "service %s: its static address is ignored, because node %s runs an older "+
+				"release: upgrade the node, and deploy again\n", spec.Name, nodes.Items[old].Description.Hostname)
+		}
+	}
 }
 
 // macAddress translates mac_address for a macvlan network. It leaves the key in place for other networks, so that the

@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal/control/api"
 	"shoal/control/api/labels"
 )
 
@@ -101,7 +102,7 @@ func TestExportKeepsRequiredSubnets(t *testing.T) {
 	}
 }
 
-func TestInvalidStaticAddressesStopTheDeployment(t *testing.T) {
+func TestInvalidStaticAddressesAreReported(t *testing.T) {
 	for networks, want := range map[string]string{
 		`back: {ipv4_address: 10.1.1.5}, lan: {}`: "no subnet of network back contains 10.1.1.5",
 		`default: {ipv4_address: 10.0.9.5}`:       "no subnet of network default contains 10.0.9.5",
@@ -111,10 +112,32 @@ func TestInvalidStaticAddressesStopTheDeployment(t *testing.T) {
 		`back: {ipv6_address: 10.0.9.5}`:          `ipv6_address: invalid address "10.0.9.5"`,
 		`old: {ipv4_address: 192.0.2.5}`:          "<nil>",
 	} {
-		_, err := loadOrError(t, withNetworks(`web: {image: web, networks: {`+networks+`}}`,
+		s, err := loadOrError(t, withNetworks(`web: {image: web, networks: {`+networks+`}}`,
 			`dns: {image: dns, networks: {back: {ipv4_address: 10.0.9.2, ipv6_address: "fd00:9::2"}}}`))
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%s: got %v, want %s", networks, err, want)
+		}
+		if s != nil && want != "<nil>" {
+			t.Errorf("%s: the stack was loaded", networks)
+		}
+	}
+}
+
+// Earlier releases deployed these files without the address.
+func TestUnusableAddressIsOmitted(t *testing.T) {
+	file := func(addr string) string {
+		return "networks: {back: {ipam: {config: [{subnet: 10.0.9.0/24}]}}}\n" +
+			"services: {web: {image: web, networks: {back: {ipv4_address: " + addr + "}}}}"
+	}
+	if notes := strings.Join(loadText(t, file("10.0.8.2")).Notes, "\n"); !strings.Contains(notes, "no subnet of") {
+		t.Error(notes)
+	}
+	for version, want := range map[int]string{labels.AddressVersion - 1: "", labels.AddressVersion: "10.0.9.2"} {
+		m := newManagers()
+		m.nodes = []swarm.Node{{Description: api.WithVersion(swarm.NodeDescription{Hostname: "h2"}, version)}}
+		out := m.deploy(t, loadText(t, file("10.0.9.2")), ResolveNever)
+		if m.label(t, "shop_web", labels.Address) != want || strings.Contains(out, "node h2 runs") != (want == "") {
+			t.Errorf("version %d: %s", version, out)
 		}
 	}
 }

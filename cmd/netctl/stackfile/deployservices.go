@@ -76,6 +76,7 @@ func (d networkDeployment) putServices(ctx context.Context) error {
 		return err
 	}
 	d.dropUnusableMACs(specs)
+	d.dropAddressesDuringUpgrade(ctx, specs, running)
 	d.keepReplicas(specs, running)
 	d.dropAbsentDependencies(specs, running)
 	ids := map[string]string{}

@@ -28,6 +28,11 @@ type managers struct {
 	configs  map[string]swarm.ConfigSpec
 	// platforms are those of every image.
 	platforms []ocispec.Platform
+	nodes     []swarm.Node
+}
+
+func (m *managers) NodeList(context.Context, client.NodeListOptions) (client.NodeListResult, error) {
+	return client.NodeListResult{Items: m.nodes}, nil
 }
 
 func newManagers() *managers {

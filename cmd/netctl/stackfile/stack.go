@@ -64,6 +64,8 @@ type Stack struct {
 	staticAddrs []netip.Addr
 	// addressHolders contains the service for each network key and static address.
 	addressHolders map[[2]string]string
+	// hasAddressKeys is true for the services whose address label comes from Compose keys.
+	hasAddressKeys map[string]bool
 	// macNetworks lists the networks to which a service's mac_address may apply. It uses the names in the swarm.
 	macNetworks map[string][]string
 	// archives contains the project files by the names of their secrets.
@@ -86,7 +88,8 @@ func newStack(name string) *Stack {
 	return &Stack{name: name, amendments: map[string][]func(*swarm.ServiceSpec){},
 		networks: map[string]types.NetworkConfig{}, archives: map[string]*archive{},
 		addressHolders: map[[2]string]string{}, macNetworks: map[string][]string{},
-		contents: map[string]map[string][]byte{"secrets": {}, "configs": {}}}
+		hasAddressKeys: map[string]bool{},
+		contents:       map[string]map[string][]byte{"secrets": {}, "configs": {}}}
 }
 
 // nameOf returns the name of an object in the swarm, from its key and the name that the files give it, if any.
