@@ -152,6 +152,18 @@ func (d *Driver) Apply(ctx context.Context, f Firewall) (changed int, err error)
 	return changed + len(programs), returnpath.Apply(f.Namespace, f.ReplyOnlyLink, f.Untracked)
 }
 
+// ApplyOutbound applies only the host's OutboundTable.
+func (d *Driver) ApplyOutbound(ctx context.Context, o *Outbound) error {
+	defer d.locks.Lock("")()
+	c, err := netfilter.Open("")
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	_, err = write(ctx, c, outboundTable(o))
+	return err
+}
+
 func (d *Driver) applyChangedTables(ctx context.Context, f Firewall) (changed int, err error) {
 	if last, _, ok := d.memory.Get(f.Namespace); ok && reflect.DeepEqual(last, f) {
 		return 0, routeLoopback(f)

@@ -50,7 +50,8 @@ func outboundTable(o *Outbound) netfilter.Table {
 		t.Sets = append(t.Sets, nftables.Set{Name: snatMap + f.Suffix, IsMap: true, KeyType: f.Addr, DataType: f.Addr})
 		if len(o.Sources) > 0 {
 			forward.Rules = append(forward.Rules, newRule("tasks, IPv"+f.Suffix,
-				netfilter.Interface(expr.MetaKeyIIFNAME, expr.CmpOpEq, o.Bridge), sourceIn(f, sourceSet), goTo(fromTask)))
+				netfilter.Interface(expr.MetaKeyIIFNAME, expr.CmpOpEq, o.Bridge), sourceIn(f, sourceSet),
+				goTo(fromTask)))
 		}
 	}
 	forward.Rules = append(forward.Rules,

@@ -2,6 +2,7 @@ package netsync
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -126,6 +127,21 @@ func routeDNS(t *resolver.Task, o *plan.Outbound) {
 		t.Servers = resolvconf.Targets(o.DNSServers)
 	}
 	t.NoMachineServers, t.Outbound = true, &resolver.Outbound{Sources: o.DNSSources}
+}
+
+// applyOutboundBeforeLinks applies the first rules for outbound gateways, or removes their tunnel from the plan. Other
+// nodes may already send to a new or rebooted gateway, which must not forward their packets without SNAT.
+func (s *Syncer) applyOutboundBeforeLinks(ctx context.Context, out *plan.Output) error {
+	rules := out.Firewalls[0].Outbound
+	if rules == nil || s.applied.firewalls[""].Outbound != nil {
+		return nil
+	}
+	if err := s.cfg.Firewall.ApplyOutbound(ctx, rules); err != nil {
+		out.Overlay.HostDevices = slices.DeleteFunc(slices.Clone(out.Overlay.HostDevices),
+			func(d vxlan.HostDevice) bool { return d.Name == vxlan.OutboundLink })
+		return newNamespaceError(fmt.Errorf("apply the rules for outbound gateways: %w", err))
+	}
+	return nil
 }
 
 // applyOutbound deletes the connections whose SNAT address is outdated, and reports the problems of gateways. It must

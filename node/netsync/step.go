@@ -45,7 +45,8 @@ func (s *Syncer) step(ctx context.Context) error {
 	s.withdraw(ctx, out.Balancers)
 	leaveErr := s.leaveElections(ctx, out)
 	inboundErr := s.applyPolicyBeforeLinks(ctx, out, full)
-	overlayErr := s.applyLinks(ctx, out.Overlay, full)
+	outboundErr := s.applyOutboundBeforeLinks(ctx, &out)
+	overlayErr := errors.Join(outboundErr, s.applyLinks(ctx, out.Overlay, full))
 	opened, serversErr := s.openNameServers(ctx, wired, full)
 	policyErr := errors.Join(inboundErr, s.applyEgress(ctx, out, full), s.revoke(ctx, out), s.lastServices.save())
 	if opened { // keep the links and policies that were applied: a task may have been added meanwhile

@@ -88,6 +88,8 @@ type Firewall interface {
 	Differences(ctx context.Context, f hostfirewall.Firewall) ([]string, error)
 	// Apply makes the namespace's firewall equal to f and returns how many objects changed.
 	Apply(ctx context.Context, f hostfirewall.Firewall) (changed int, err error)
+	// ApplyOutbound applies only the host's rules for outbound gateways.
+	ApplyOutbound(ctx context.Context, o *hostfirewall.Outbound) error
 	// Tracks reports whether the namespace has a firewall that uses connection tracking.
 	Tracks(namespace string) (bool, error)
 	// PortMappings returns the port mappings that the namespace has.

@@ -136,6 +136,11 @@ func (t translator) Apply(_ context.Context, desired hostfirewall.Firewall) (int
 	return 1, nil
 }
 
+func (t translator) ApplyOutbound(context.Context, *hostfirewall.Outbound) error {
+	defer t.lock()()
+	return t.call("outbound", "")
+}
+
 func (t translator) Tracks(ns string) (bool, error) {
 	defer t.lock()()
 	f, there := t.translations[ns]

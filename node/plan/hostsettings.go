@@ -84,6 +84,9 @@ func internalPrefixes(host hostfirewall.Firewall) (out []netip.Prefix) {
 	for _, p := range host.ProtectedPrefixes {
 		out = append(out, p.Prefix)
 	}
+	if o := host.Outbound; o != nil && len(o.Exits) > 0 { // a gateway returns the replies to tunnel addresses
+		out = append(out, o.Prefixes...)
+	}
 	return out
 }
 

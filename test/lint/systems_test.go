@@ -13,7 +13,7 @@ var forLinux = regexp.MustCompile(`x/sys/unix|netlink|nftables|cilium/ebpf|procf
 
 // forEverySystem has the packages of which netctl needs only some files. The others begin with //go:build linux.
 var forEverySystem = map[string][]string{
-	"dataplane/hostfirewall": {"model.go"},
+	"dataplane/hostfirewall": {"model.go", "outboundmodel.go"},
 	"dataplane/livetrace":    {"outcome.go"},
 }
 
