@@ -51,7 +51,7 @@ func (a *Allocator) grant(t *api.Task) *api.Task {
 	return &next
 }
 
-// revoke returns a task without its addresses on a network, or nil if the task keeps them for now.
+// revoke returns a task without its addresses on a network, or nil if the task still needs them.
 func (a *Allocator) revoke(taskID, networkID string) *api.Task {
 	t, _ := a.planned.Object(api.Key{Kind: api.KindTask, ID: taskID}).(*api.Task)
 	if t == nil || t.ShouldRun() || t.Withholds(networkID) {

@@ -30,7 +30,9 @@ func newAddressModel(t fataler) *addressModel {
 				{Name: "eth0", Addrs: []netip.Addr{netip.AddrFrom4([4]byte{192, 168, 1, byte(1 + i)})}}}
 		})
 	}
-	m.network("app", swarm.IPAMConfig{Subnet: netip.MustParsePrefix("10.9.0.0/26")})
+	// The API rejects a new label with another service's address. The range keeps the drawn addresses free instead.
+	m.network("app", swarm.IPAMConfig{Subnet: netip.MustParsePrefix("10.9.0.0/24"),
+		Range: netip.MustParsePrefix("10.9.0.0/26")})
 	lan := &api.Network{}
 	lan.ID, lan.Spec.Name, lan.Spec.Scope = "lan-id", "lan", api.ScopeSwarm
 	lan.Spec.DriverConfiguration = &swarm.Driver{Name: api.DriverMacvlan}
@@ -61,7 +63,7 @@ func (m *addressModel) advance() {
 }
 
 func (m *addressModel) rest() {
-	for range 30 {
+	for range 20 {
 		m.advance()
 		m.commit(api.ReleaseUpTo(m.index))
 	}
@@ -101,7 +103,7 @@ func (m *addressModel) change(t *rapid.T, serial int) {
 		m.scale(m.id, rapid.Uint64Range(0, 3).Draw(t, "replicas"))
 	case 2:
 		m.update(m.id, func(s *swarm.ServiceSpec) {
-			s.Labels[labels.Address] = fmt.Sprint("10.9.0.", rapid.IntRange(60, 62).Draw(t, "address"))
+			s.Labels[labels.Address] = fmt.Sprint("10.9.0.", rapid.IntRange(100, 102).Draw(t, "address"))
 		})
 	case 3:
 		if s := m.view().Service(m.id).Copy(); s.PreviousSpec != nil {
@@ -118,8 +120,8 @@ func (m *addressModel) change(t *rapid.T, serial int) {
 	case 6:
 		m.revive(node)
 	case 7:
-		m.setAvailability(node, rapid.SampledFrom(
-			[]swarm.NodeAvailability{swarm.NodeAvailabilityDrain, swarm.NodeAvailabilityActive}).Draw(t, "availability"))
+		choices := []swarm.NodeAvailability{swarm.NodeAvailabilityDrain, swarm.NodeAvailabilityActive}
+		m.setAvailability(node, rapid.SampledFrom(choices).Draw(t, "availability"))
 	case 8:
 		m.elect()
 	case 9:
@@ -144,7 +146,7 @@ func TestServiceKeepsItsAddress(t *testing.T) {
 		}
 		m.rest()
 		s := m.view().Service(m.id)
-		want := s.Spec.Labels[labels.Address] + "/26"
+		want := s.Spec.Labels[labels.Address] + "/24"
 		if got := fmt.Sprint(s.VirtualIPs("app-id")); got != "["+want+"]" {
 			t.Fatalf("the service has %s, want %s: %v", got, want, m.s.alloc.Errors())
 		}

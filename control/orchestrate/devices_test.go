@@ -23,7 +23,7 @@ func TestDevicesBelongToTheVersionOfATask(t *testing.T) {
 		paused := s.S.Copy()
 		paused.UpdateStatus.State = swarm.UpdateStatePaused
 		got := orchestrate.NewReplacement(s.Now, s, "b", paused, old).ServiceLabels
-		if !labels.SameDevices(got, change[0]) {
+		if !labels.SameTasks(got, change[0]) {
 			t.Errorf("%v: a restart during a pause has the labels %v", change, got)
 		}
 		paused.RollBack(s.Now, "")

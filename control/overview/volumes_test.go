@@ -22,6 +22,8 @@ func (w *world) Standbys(string) []*api.VolumeStandby          { return nil }
 func (w *world) StandbysByNode(string) []*api.VolumeStandby    { return nil }
 func (w *world) Services() []*api.Service                      { return w.others }
 
+func (*world) Network(string) *api.Network { return nil }
+
 func (w *world) TasksByNode(id string) []*api.Task {
 	return slices.DeleteFunc(slices.Clone(w.tasks), func(t *api.Task) bool { return t.NodeID != id })
 }

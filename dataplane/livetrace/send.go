@@ -59,7 +59,7 @@ func sockaddr(dst netip.AddrPort) unix.Sockaddr {
 // outcome returns the Outcome that an error of the kernel stands for, and false for all other errors.
 func outcome(err error) (Outcome, bool) {
 	switch {
-	case errors.Is(err, unix.ECONNREFUSED):
+	case errors.Is(err, unix.ECONNREFUSED), errors.Is(err, unix.EACCES): // EACCES is ICMPv6's "prohibited"
 		return Refused, true
 	case errors.Is(err, unix.EHOSTUNREACH), errors.Is(err, unix.ENETUNREACH):
 		return NoRoute, true

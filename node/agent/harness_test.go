@@ -106,7 +106,7 @@ func (n *network) Connect(ctx context.Context, t *api.Task) (string, error) {
 }
 
 func (n *network) AwaitLAN(context.Context, *api.Task, func(string)) error {
-	return errors.New("the fake network has no LAN")
+	return fmt.Errorf("the fake network has no LAN")
 }
 
 func (n *network) CheckHostPorts(*api.Task) error {

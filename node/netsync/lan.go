@@ -5,17 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"time"
-
-	"github.com/moby/moby/api/types/swarm"
 
 	"shoal/control/api"
 	"shoal/control/api/problem"
 	"shoal/internal/wait"
 	"shoal/node/plan"
-	"shoal/node/vrrp"
 	"shoal/overlay/floating"
 	"shoal/overlay/vxlan"
 )
@@ -23,8 +19,8 @@ import (
 // Claims guards the addresses of tasks on macvlan and ipvlan networks. vrrp.Client implements it and documents the
 // methods. Floating.Apply sends the claims to the process.
 type Claims interface {
-	SetClaims(claims []vrrp.Claim, contact time.Time)
-	ClaimStatuses() ([]vrrp.ClaimStatus, error)
+	SetClaims(claims []plan.Claim, contact time.Time)
+	ClaimStatuses() ([]plan.ClaimStatus, error)
 }
 
 // lanState is what the syncer knows about the tasks on macvlan and ipvlan networks.
@@ -52,7 +48,7 @@ func (s *Syncer) setClaims(out plan.Output) {
 	if s.cfg.Claims == nil {
 		return
 	}
-	var claims []vrrp.Claim
+	var claims []plan.Claim
 	byTask, created := map[string][]string{}, map[vxlan.LinkID]int64{}
 	for _, sandbox := range out.Overlay.Sandboxes {
 		for _, iface := range sandbox.Interfaces {
@@ -62,7 +58,7 @@ func (s *Syncer) setClaims(out plan.Output) {
 			}
 			at := vxlan.LinkID{Namespace: sandbox.Namespace, Name: iface.Name}
 			created[at] = s.lan.created[at]
-			c := claimOf(t, sandbox, iface)
+			c := plan.ClaimOf(t, sandbox, iface)
 			c.ID = fmt.Sprintf("%s/%s/%d", t.ID, iface.Name, created[at])
 			claims, byTask[t.ID] = append(claims, c), append(byTask[t.ID], c.ID)
 		}
@@ -90,20 +86,6 @@ func (s *Syncer) plannedTask(id string, iface vxlan.Interface) *api.Task {
 	return s.planned.locals[i].Task
 }
 
-func claimOf(t *api.Task, sandbox vxlan.Sandbox, iface vxlan.Interface) (c vrrp.Claim) {
-	c.Sandbox = vxlan.Sandbox{Namespace: sandbox.Namespace, Interfaces: []vxlan.Interface{iface}, Routes: sandbox.Routes}
-	for _, p := range iface.Addrs {
-		c.Addrs = append(c.Addrs, p.Addr())
-	}
-	mac, _ := net.ParseMAC(iface.MAC) // an ipvlan interface has none
-	copy(c.MAC[:], mac)
-	i := slices.IndexFunc(t.NetworksAttachments, func(a swarm.NetworkAttachment) bool {
-		return a.Network.ID == iface.LAN
-	})
-	c.Gateway, c.Takeover = plan.GatewayOf(&t.NetworksAttachments[i].Network, c.Addrs[0]), t.ServiceAddrs.Takeover
-	return c
-}
-
 // lastContact returns the latest time since which a majority of the managers has responded. The verdict of gossip would
 // not do, because an isolated node suspects the others only slowly.
 func (s *Syncer) lastContact() time.Time {
@@ -126,7 +108,7 @@ func (s *Syncer) lastContact() time.Time {
 }
 
 // claimsOf returns whether a task holds all of its claims, and its first claim with a problem.
-func (s *Syncer) claimsOf(taskID string, all []vrrp.ClaimStatus) (held bool, failing floating.ClaimStatus) {
+func (s *Syncer) claimsOf(taskID string, all []plan.ClaimStatus) (held bool, failing floating.ClaimStatus) {
 	s.mu.Lock()
 	ids := s.lan.claims[taskID]
 	s.mu.Unlock()
@@ -149,7 +131,7 @@ func (s *Syncer) claimsOf(taskID string, all []vrrp.ClaimStatus) (held bool, fai
 // not route to them, because another machine may have these addresses.
 func (s *Syncer) checkLAN() error {
 	locals := slices.DeleteFunc(slices.Clone(s.planned.locals), func(l plan.Local) bool { return !plan.OnLAN(l.Task) })
-	var statuses []vrrp.ClaimStatus
+	var statuses []plan.ClaimStatus
 	var err error
 	if len(locals) > 0 && s.cfg.Claims != nil {
 		if statuses, err = s.cfg.Claims.ClaimStatuses(); err != nil {

@@ -74,6 +74,9 @@ func unreachableAddrs(before, now *endpoint.View) map[netip.Addr]bool {
 		}
 		for _, r := range now.Owner(owner) {
 			for _, a := range r.Value.Attachments {
+				if a.NetworkID == HeldAddrs { // another node takes them over
+					continue
+				}
 				for _, addr := range a.Addrs {
 					addrs[addr] = true
 				}

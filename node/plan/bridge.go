@@ -100,7 +100,8 @@ func (c *compiler) addLocalInterface(s *vxlan.Sandbox, t *api.Task, a *swarm.Net
 
 // addRoutes adds the routes of an interface on a bridge, macvlan or ipvlan network. Only the routed addresses can have
 // a default route.
-func addRoutes(s *vxlan.Sandbox, t *api.Task, a *swarm.NetworkAttachment, iface vxlan.Interface, routed []netip.Prefix) {
+func addRoutes(s *vxlan.Sandbox, t *api.Task, a *swarm.NetworkAttachment, iface vxlan.Interface,
+	routed []netip.Prefix) {
 	s.Routes = append(s.Routes, otherSubnets(&api.Network{Network: a.Network}, iface)...)
 	for _, p := range routed {
 		if wayOutOf(t, p.Addr().Is6()) != a.Network.ID {

@@ -11,11 +11,12 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/api/labels"
+	"shoal/overlay/floating"
 	"shoal/overlay/vxlan"
 )
 
-// This file plans the macvlan and ipvlan networks of the cluster. Their interfaces are guarded: the VRRP process enables
-// an interface after it has checked that no other machine uses the addresses.
+// This file plans the macvlan and ipvlan networks of the cluster. Their interfaces are guarded: the VRRP process
+// enables an interface after it has checked that no other machine uses the addresses.
 
 // lanEntriesMax limits the interfaces, and the addresses of each interface, that a node reports.
 const lanEntriesMax = 64
@@ -27,6 +28,38 @@ const unknownParent = "(not found)"
 // ipvlanShimAddrs are the host's addresses on its ipvlan subinterfaces. A subinterface with the parent's own address
 // would receive all of the host's traffic.
 var ipvlanShimAddrs = []netip.Addr{netip.MustParseAddr("169.254.130.1"), netip.MustParseAddr("fd53:686f:616c:5::1")}
+
+// Claim describes a task's interface on a macvlan or ipvlan network. The VRRP process enables and disables that
+// interface, so that a node also gives up the task's addresses while its daemon is down.
+type Claim struct {
+	// ID changes when the interface is re-created.
+	ID string
+	floating.ClaimConfig
+	// Sandbox contains only that interface, and the task's routes.
+	Sandbox vxlan.Sandbox
+}
+
+// ClaimStatus is the state of a Claim. Held is set only after the interface was enabled.
+type ClaimStatus struct {
+	ID string
+	floating.ClaimStatus
+}
+
+// ClaimOf returns the claim for a task's guarded interface, without an ID.
+func ClaimOf(t *api.Task, sandbox vxlan.Sandbox, iface vxlan.Interface) (c Claim) {
+	c.Sandbox = vxlan.Sandbox{Namespace: sandbox.Namespace, Interfaces: []vxlan.Interface{iface},
+		Routes: sandbox.Routes}
+	for _, p := range iface.Addrs {
+		c.Addrs = append(c.Addrs, p.Addr())
+	}
+	mac, _ := net.ParseMAC(iface.MAC) // an ipvlan interface has none
+	copy(c.MAC[:], mac)
+	i := slices.IndexFunc(t.NetworksAttachments, func(a swarm.NetworkAttachment) bool {
+		return a.Network.ID == iface.LAN
+	})
+	c.Gateway, c.Takeover = GatewayOf(&t.NetworksAttachments[i].Network, c.Addrs[0]), t.ServiceAddrs.Takeover
+	return c
+}
 
 // ParentsOf returns the host's interfaces that can be the parent of a network.
 func ParentsOf(links vxlan.HostLinks) (out []api.LANInterface) {

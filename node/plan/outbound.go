@@ -279,7 +279,8 @@ func (c *compiler) addGatewayRoute(d *vxlan.HostDevice, s hostfirewall.OutboundS
 	if s.Addr.Is6() {
 		route.Dst, prefix = defaultRoute6, outboundPrefixes[1]
 	}
-	if i := slices.IndexFunc(c.others, func(n *api.Node) bool { return vxlan.OutboundTables+n.Number == s.Table }); i >= 0 {
+	isGateway := func(n *api.Node) bool { return vxlan.OutboundTables+n.Number == s.Table }
+	if i := slices.IndexFunc(c.others, isGateway); i >= 0 {
 		route.Via = tunnelAddr(prefix, hopNumbers+c.others[i].Number, 0)
 		route.MTU = c.in.Self.outboundMTU(c.others[i])
 	}

@@ -216,9 +216,9 @@ func newCompiler(in Input) *compiler {
 		kept:      map[serviceOnNetwork][]endpointAt{},
 		partners:  map[string]int{}, lists: map[string]*networkLists{}, named: map[string]string{},
 		assigned: map[string]*api.Service{}, publishing: map[string]*api.Service{},
-		outboundServices: map[string]*api.Service{},
-		http:             proxyPlan{services: map[string]*api.Service{}, pools: map[string]map[string]*httpproxy.Pool{}},
+		http: proxyPlan{services: map[string]*api.Service{}, pools: map[string]map[string]*httpproxy.Pool{}},
 	}
+	c.outboundServices = map[string]*api.Service{}
 	c.in.Records = nil
 	for _, n := range in.Networks {
 		c.networks[n.ID] = n

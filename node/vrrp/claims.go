@@ -13,31 +13,16 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"shoal/node/plan"
 	"shoal/overlay/floating"
 	"shoal/overlay/netns"
 	"shoal/overlay/rtnl"
 	"shoal/overlay/vxlan"
 )
 
-// Claim describes a task's interface on a macvlan or ipvlan network. The process enables and disables that interface,
-// so that a node also gives up the task's addresses while its daemon is down.
-type Claim struct {
-	// ID changes when the interface is re-created.
-	ID string
-	floating.ClaimConfig
-	// Sandbox contains only that interface, and its routes.
-	Sandbox vxlan.Sandbox
-}
-
-// ClaimStatus is the state of a Claim. Held is set only after the interface was enabled.
-type ClaimStatus struct {
-	ID string
-	floating.ClaimStatus
-}
-
 type claim struct {
 	*floating.Claim
-	cfg Claim
+	cfg plan.Claim
 	// parent and carrier describe the parent. up is the last state that the process gave the interface.
 	parent      floating.Link
 	carrier, up bool
@@ -46,12 +31,12 @@ type claim struct {
 
 // applyClaims replaces the claims. A claim whose interface does not exist is omitted until a later request.
 // contact is how much longer the node counts as reaching the managers.
-func (p *process) applyClaims(wanted []Claim, contact time.Duration) error {
+func (p *process) applyClaims(wanted []plan.Claim, contact time.Duration) error {
 	p.mu.Lock()
 	p.contactUntil = time.Now().Add(contact)
 	previous := p.claims
 	p.claims = make(map[string]*claim, len(wanted))
-	var missing []Claim
+	var missing []plan.Claim
 	for _, cfg := range wanted {
 		if c := previous[cfg.ID]; c != nil {
 			c.cfg, p.claims[cfg.ID] = cfg, c
@@ -83,7 +68,7 @@ func (p *process) applyClaims(wanted []Claim, contact time.Duration) error {
 }
 
 // newClaim reads the interface, so that a new process continues with the addresses that a task already uses.
-func (p *process) newClaim(cfg Claim) (*claim, error) {
+func (p *process) newClaim(cfg plan.Claim) (*claim, error) {
 	if len(cfg.Sandbox.Interfaces) != 1 || len(cfg.Addrs) == 0 || !cfg.Gateway.IsValid() {
 		return nil, fmt.Errorf("claim %s requires an interface, an address and a gateway", cfg.ID)
 	}
@@ -211,12 +196,12 @@ func switchInterface(s vxlan.Sandbox, up bool) error {
 }
 
 // claimStatuses requires p.mu.
-func (p *process) claimStatuses() (out []ClaimStatus) {
+func (p *process) claimStatuses() (out []plan.ClaimStatus) {
 	for _, id := range slices.Sorted(maps.Keys(p.claims)) {
 		c := p.claims[id]
 		status := c.Status(time.Now())
 		status.Held = status.Held && c.up
-		out = append(out, ClaimStatus{id, status})
+		out = append(out, plan.ClaimStatus{ID: id, ClaimStatus: status})
 	}
 	return out
 }

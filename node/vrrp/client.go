@@ -3,7 +3,7 @@
 // decisions. This package selects the interface, moves the frames and assigns the addresses. It never changes an
 // address that it has not assigned.
 //
-// The same process guards the addresses of tasks on macvlan and ipvlan networks. See [Claim].
+// The same process guards the addresses of tasks on macvlan and ipvlan networks. See [plan.Claim].
 //
 // Shoal recognizes a floating address on an interface by its /32 or /128 prefix and its lifetime of at most three
 // seconds. It never uses such an address as an address of the node, and the renewals of the lifetime cause no
@@ -21,6 +21,7 @@ import (
 	"sync"
 	"time"
 
+	"shoal/node/plan"
 	"shoal/node/sidecar"
 	"shoal/overlay/floating"
 )
@@ -45,7 +46,7 @@ const heartbeatInterval = time.Second
 type request struct {
 	Op        string
 	Elections []floating.Config `json:",omitempty"` // apply
-	Claims    []Claim           `json:",omitempty"` // apply
+	Claims    []plan.Claim      `json:",omitempty"` // apply
 	Contact   time.Duration     `json:",omitempty"` // apply
 	// Statuses are those of the previous process for apply, and those of the next process for abandon.
 	Statuses []floating.Status `json:",omitempty"`
@@ -53,9 +54,9 @@ type request struct {
 
 type reply struct {
 	sidecar.Hello
-	Error    string            `json:",omitempty"`
-	Statuses []floating.Status `json:",omitempty"`
-	Claims   []ClaimStatus     `json:",omitempty"`
+	Error    string             `json:",omitempty"`
+	Statuses []floating.Status  `json:",omitempty"`
+	Claims   []plan.ClaimStatus `json:",omitempty"`
 }
 
 // Config configures a Client. Every field is required except Start.
@@ -84,9 +85,9 @@ type Client struct {
 	elections     []floating.Config
 	applied       time.Time
 	statuses      []floating.Status
-	claims        []Claim
+	claims        []plan.Claim
 	contactUntil  time.Time
-	claimStatuses []ClaimStatus
+	claimStatuses []plan.ClaimStatus
 	previous      []*sidecar.Process // during a handover
 }
 
@@ -94,7 +95,7 @@ type Client struct {
 func New(cfg Config) *Client { return &Client{cfg: cfg} }
 
 // SetClaims sets the claims that the next Apply sends. contact is when a majority of the managers last responded.
-func (c *Client) SetClaims(claims []Claim, contact time.Time) {
+func (c *Client) SetClaims(claims []plan.Claim, contact time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.contactUntil = contact.Add(floating.ContactTimeout)
@@ -109,7 +110,7 @@ func (c *Client) applyRequest() request {
 }
 
 // ClaimStatuses returns the state of each claim whose interface exists.
-func (c *Client) ClaimStatuses() ([]ClaimStatus, error) {
+func (c *Client) ClaimStatuses() ([]plan.ClaimStatus, error) {
 	if _, err := c.Status(); err != nil {
 		return nil, err
 	}

@@ -3,6 +3,7 @@ package vxlan
 import (
 	"fmt"
 	"slices"
+	"strings"
 )
 
 // OpError is the error of one failed operation.
@@ -19,8 +20,12 @@ func (e *OpError) Unwrap() error { return e.Err }
 // AffectedNamespaces returns the namespaces that are incomplete if the operation fails.
 func AffectedNamespaces(op Op) (paths []string) {
 	for _, link := range op.changes() {
-		if !slices.Contains(paths, link.Namespace) {
-			paths = append(paths, link.Namespace)
+		path := link.Namespace
+		if path == "" && (link.Name == OutboundLink || strings.HasPrefix(link.Name, prefixShim)) {
+			path = link.Name // a task can start without a host device, so its failure is not one of the host
+		}
+		if !slices.Contains(paths, path) {
+			paths = append(paths, path)
 		}
 	}
 	return paths

@@ -467,8 +467,8 @@ var (
 		"Run docker volume ls --cluster to see the state of the volumes.")
 	CauseDevice = defineCause("device", "Connect the device to a node, and load its driver with modprobe. A GPU also "+
 		"requires the vendor's CDI file in /etc/cdi. The task then starts automatically.")
-	CauseParent = defineCause("parent-interface", "Connect a node to the network's subnet, or name an interface without "+
-		"an address in the network option parent. The task then starts automatically.")
+	CauseParent = defineCause("parent-interface", "Connect a node to the network's subnet, or name an interface "+
+		"without an address in the network option parent. The task then starts automatically.")
 	CauseRequirements = defineCause("requirements", "Change the service's requirements, or add a node that meets them.")
 )
 

@@ -62,6 +62,9 @@ func (s *State) NewID() string { s.ids++; return fmt.Sprintf("new%03d", s.ids) }
 // Cluster is for orchestrate.View.
 func (s *State) Cluster() *api.Cluster { return s.C }
 
+// Network is for orchestrate.View. The state has no networks.
+func (*State) Network(string) *api.Network { return nil }
+
 // Node is for orchestrate.View.
 func (s *State) Node(id string) *api.Node { return s.NodeMap[id] }
 

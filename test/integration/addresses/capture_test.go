@@ -35,13 +35,12 @@ func (c *cluster) capture(namespace string, keep func(packet) bool) (stop func()
 		}
 		all := binary.NativeEndian.Uint16([]byte{0, unix.ETH_P_ALL})
 		if err == nil {
-			fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, int(all))
+			fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, int(all))
 		}
 		return err
 	}))
 	c.must(unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, 64<<20),
-		unix.SetsockoptInt(fd, unix.SOL_PACKET, unix.PACKET_IGNORE_OUTGOING, 1),
-		unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Usec: 20_000}))
+		unix.SetsockoptInt(fd, unix.SOL_PACKET, unix.PACKET_IGNORE_OUTGOING, 1))
 	ended, result := make(chan struct{}), make(chan []packet)
 	go func() { result <- readPackets(fd, names, keep, ended) }()
 	stop = sync.OnceValue(func() []packet {
@@ -58,19 +57,19 @@ func (c *cluster) capture(namespace string, keep func(packet) bool) (stop func()
 }
 
 func readPackets(fd int, names map[int]string, keep func(packet) bool, ended <-chan struct{}) (packets []packet) {
-	for flags := 0; ; {
-		select {
-		case <-ended:
-			flags = unix.MSG_DONTWAIT
-		default:
-		}
+	for isLast := false; ; {
 		var frame [64]byte
-		_, from, err := unix.Recvfrom(fd, frame[:], flags)
-		if err != nil && flags != 0 {
+		_, from, _ := unix.Recvfrom(fd, frame[:], 0) // it fails if no packet is pending
+		link, received := from.(*unix.SockaddrLinklayer)
+		switch {
+		case !received && isLast:
 			return packets
-		}
-		link, ok := from.(*unix.SockaddrLinklayer)
-		if !ok {
+		case !received:
+			select {
+			case <-ended:
+				isLast = true
+			case <-time.After(5 * time.Millisecond):
+			}
 			continue
 		}
 		p, body := packet{at: time.Now(), link: names[link.Ifindex]}, frame[14:]

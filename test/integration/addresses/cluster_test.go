@@ -214,7 +214,9 @@ func (c *cluster) expect(namespace string, to netip.Addr, want string) {
 }
 
 // reply returns how whoami identifies a task.
-func (c *cluster) reply(t swarm.Task) string { return fmt.Sprintf(".%d\nnode=%s\n", t.Slot, c.hostOf(t).Name) }
+func (c *cluster) reply(t swarm.Task) string {
+	return fmt.Sprintf(".%d\nnode=%s\n", t.Slot, c.hostOf(t).Name)
+}
 
 // client returns how whoami prints the address of a client.
 func client(addr netip.Addr) string { return "client=" + net.JoinHostPort(addr.String(), "") }

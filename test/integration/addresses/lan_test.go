@@ -166,7 +166,9 @@ func TestServiceOnLAN(t *testing.T) {
 		labeled(labels.Address, fmt.Sprintf("%s,%s", hubAddrs[0], hubAddrs[1])))[0]
 	c.update("hub", func(s *swarm.ServiceSpec) { s.TaskTemplate.Placement.Constraints = []string{"node.hostname!=h1"} })
 	healAll := func(lab.Host) { c.must(c.lab.Heal(t.Context())) }
-	loseManagers := func(h lab.Host) { c.must(c.lab.LANCommand(t.Context(), "ip", "link", "set", h.Name, "down").Run()) }
+	loseManagers := func(h lab.Host) {
+		c.must(c.lab.LANCommand(t.Context(), "ip", "link", "set", h.Name, "down").Run())
+	}
 	partition := func(h lab.Host) { // the LAN interface keeps its carrier
 		loseManagers(h)
 		c.must(c.lab.PartitionClientLink(t.Context(), h))

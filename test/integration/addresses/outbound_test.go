@@ -192,8 +192,8 @@ func TestOutboundAddress(t *testing.T) {
 		c.update("mail", labeled(labels.Outbound, ""))
 		c.leavesFrom(task, lab.ClientLinkAddrs(4))
 		c.eventually("no traces on the host", func() error {
-			if all := c.run(c.h4, "ip link") + c.run(c.h4, "ip rule") + c.run(c.h4, "nft list tables"); strings.Contains(
-				all, "shoal_out") || strings.Contains(all, "lookup 84") {
+			all := c.run(c.h4, "ip link") + c.run(c.h4, "ip rule") + c.run(c.h4, "nft list tables")
+			if strings.Contains(all, "shoal_out") || strings.Contains(all, "lookup 84") {
 				return errors.New(all)
 			}
 			return nil
