@@ -82,6 +82,7 @@ var sameLayer = map[string][]string{
 	"overlay/nsmonitor":      {"overlay/vxlan"},
 	"node/agent":             {"node/plan"},
 	"node/proxy":             {"node/plan"},
+	"node/vrrp":              {"node/plan"},
 	"node/netsync":           {"node/plan", "node/resolver"},
 	"overlay/netns":          {"overlay/netns"},
 	"overlay/vxlan":          {"overlay/vxlan"},
