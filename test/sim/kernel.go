@@ -237,6 +237,16 @@ func (t translator) Apply(_ context.Context, desired hostfirewall.Firewall) (int
 	return 1, nil
 }
 
+// ApplyOutbound implements netsync.Firewall.
+func (t translator) ApplyOutbound(_ context.Context, o *hostfirewall.Outbound) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	host := t.translations[""]
+	host.Outbound = o
+	t.translations[""] = host
+	return nil
+}
+
 // Tracks implements netsync.Firewall.
 func (t translator) Tracks(namespace string) (bool, error) {
 	t.mu.Lock()
