@@ -36,6 +36,7 @@ func TestJoin(t *testing.T) {
 		c.eventually("eBPF forwards", func() error { return h[2].BypassesVXLAN(c.Context(), id, traffic) })
 	})
 	c.features(h[1], h[6], h[5])
+	c.step("OutboundGateway", func(c *cluster) { c.sendsThrough(h[1], h[2], h[5], h[6]) })
 	c.step("Paths", func(c *cluster) {
 		for _, pair := range [][2]int{{1, 6}, {2, 5}, {3, 4}, {6, 7}} {
 			c.awaitPath(h[pair[0]], h[pair[1]], direct)
