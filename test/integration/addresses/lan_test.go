@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -23,6 +24,7 @@ import (
 	"shoal/test/framework/failover"
 	"shoal/test/framework/lab"
 	"shoal/test/framework/labtest"
+	"shoal/test/framework/need"
 )
 
 var (
@@ -207,6 +209,17 @@ func TestServiceOnLAN(t *testing.T) {
 			healAll(h)
 		}, healAll)
 	})
+}
+
+func TestServiceOnIPvlan(t *testing.T) {
+	// Not parallel, because it uses the lab of TestServiceOnLAN.
+	need.Feature(t, "ipvlan", exec.CommandContext(t.Context(), "unshare", "-n", "sh", "-c",
+		"ip link add a type veth && ip link add b link a type ipvlan").Run())
+	c := newCluster(t, "lan", 163)
+	c.addLaptop()
+	c.createLAN("ipvlan")
+	c.step("nodes and tasks reach the service", (*cluster).reachesLANService)
+	c.step("another machine has the address", (*cluster).waitsForItsAddress)
 }
 
 // reachesLANService checks a service without a static address that is also on an overlay network.

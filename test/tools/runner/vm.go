@@ -69,6 +69,7 @@ var moreMachines = []machine{
 		{"./test/integration/https", "^TestFastPath$", ""},
 		{"./test/integration/ports", "^TestLabDatagrams$", ""},
 	}},
+	{"ipvlan", "", []selection{{"./test/integration/addresses", "^TestServiceOnIPvlan$", ""}}},
 	{"parity", "", []selection{{"./test/integration/parity", "^TestMatrix$", ""}}},
 	// This machine adds an encrypted network behind NAT and inside a VPN.
 	{"underlays", "", []selection{{"./test/e2e", "^TestUnderlays$", ""}}},
