@@ -99,6 +99,9 @@ func (j *judge) slotStatus(now time.Time, s swarm.Service, in slot) status {
 	if failures.count > 0 && !j.lenient {
 		stable = max(stable, stableAfterFailure)
 	}
+	if u := s.UpdateStatus; j.lenient && failures.count == 0 && u != nil && u.State == swarm.UpdateStateCompleted {
+		stable = 0 // the managers have already monitored the task
+	}
 	switch cause := live.Status.Err; {
 	case running && s.JobStatus == nil && now.Sub(j.tasks[live.ID].since) >= stable:
 		return status{phase: ready}
