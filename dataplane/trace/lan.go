@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+
+	"shoal/dataplane/ruleset"
 )
 
 func (i Interface) has(a netip.Addr) bool {
@@ -34,6 +36,12 @@ func (t *tracer) enterLAN(w walk) bool {
 	task, link := t.lanTask(w.dst.Addr())
 	if task == nil {
 		return false
+	}
+	// The parent's tc filters and ingress chains see a frame before the subinterface does.
+	if host := t.namespace(task.Node, ""); host != nil {
+		w.at, w.by = host, link.Parent
+		w.noteUnmodeled(host)
+		t.filtered(&w, host.Rules, ruleset.Ingress, "") // this hook never ends a path
 	}
 	w.at, w.in = task, link.Name
 	if link.Down {
