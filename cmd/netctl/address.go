@@ -52,7 +52,7 @@ nodes must be on the same link. Most cloud networks do not support this.`,
 			Use: "rm NAME [NAME...]", Aliases: []string{"remove"}, Args: cli.RequiresMinArgs(1),
 			Short: "Remove one or more floating addresses",
 			Long: `Remove one or more floating addresses. An address cannot be removed while a
-service is restricted to it. Run this command on a manager.`,
+service uses it. Run this command on a manager.`,
 			Example:           "  netctl address rm web",
 			ValidArgsFunction: names(docker, addressNames),
 			RunE: func(cmd *cobra.Command, names []string) (err error) {

@@ -101,7 +101,11 @@ func (r LANReport) Parent(n *swarm.Network) (LANInterface, error) {
 	if subnets := Subnets(n); len(subnets) > 0 {
 		subnet = subnets[0]
 	}
-	return LANInterface{}, fmt.Errorf("no parent interface is in the subnet %s of network %s", subnet, n.Spec.Name)
+	err := fmt.Errorf("no parent interface is in the subnet %s of network %s", subnet, n.Spec.Name)
+	if name != "" && find(func(i LANInterface) bool { return i.Name == name }) < 0 {
+		err = fmt.Errorf("%w, and %s does not exist", err, name)
+	}
+	return LANInterface{}, err
 }
 
 // CheckParent returns the reason why the node cannot attach a task to a macvlan or ipvlan network.

@@ -48,7 +48,7 @@ type Address struct {
 	Candidates []Candidate `json:",omitempty"`
 	// Ineligible contains all other nodes.
 	Ineligible []NodeGroup `json:",omitempty"`
-	// Services lists the services whose labels restrict ports to the address. SummarizeAddress does not set it.
+	// Services lists the services that restrict ports to the address or send from it. SummarizeAddress does not set it.
 	Services []string `json:",omitempty"`
 }
 

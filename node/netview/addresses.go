@@ -119,7 +119,8 @@ func (s *Sources) addServices(addresses []overview.Address, caller access.Caller
 	for _, service := range services {
 		settings, _ := labels.Read(service.Spec.Labels) // the API has validated the labels
 		for _, a := range addresses {
-			if settings.PublishesAt(a.Name, a.Addrs) && caller.Sees(s.Manager, api.KeyOf(service)) {
+			isGateway := labels.GatewayOf(service.Spec.Labels) == labels.Gateway{Name: a.Name, Floating: true}
+			if (isGateway || settings.PublishesAt(a.Name, a.Addrs)) && caller.Sees(s.Manager, api.KeyOf(service)) {
 				byAddress[a.Name] = append(byAddress[a.Name], service.Spec.Name)
 			}
 		}

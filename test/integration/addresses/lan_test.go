@@ -214,7 +214,7 @@ func TestServiceOnLAN(t *testing.T) {
 func TestServiceOnIPvlan(t *testing.T) {
 	// Not parallel, because it uses the lab of TestServiceOnLAN.
 	need.Feature(t, "ipvlan", exec.CommandContext(t.Context(), "unshare", "-n", "sh", "-c",
-		"ip link add a type veth && ip link add b link a type ipvlan").Run())
+		"ip link add parent0 type veth && ip link add child0 link parent0 type ipvlan").Run())
 	c := newCluster(t, "lan", 163)
 	c.addLaptop()
 	c.createLAN("ipvlan")
