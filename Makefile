@@ -20,7 +20,7 @@ GOLANGCI := .cache/tools/golangci-lint
 
 .PHONY: help setup build build-race clients builder deb release demo lab lab-down lab-heal pictures
 .PHONY: bench bench-vm bench-volumes bench-https bench-policy bench-floating bench-forward bench-tunnel bench-kubernetes
-.PHONY: bench-standby bench-deploy bench-nodes audit sample-images
+.PHONY: bench-addresses bench-standby bench-deploy bench-nodes audit sample-images
 .PHONY: lint check test test-unit test-race test-e2e test-long test-shard test-all test-status test-builder
 .PHONY: vm machine machine-without-dockerd sim soak stacks migration
 .DEFAULT_GOAL := help
@@ -212,6 +212,9 @@ bench-deploy: setup deb ## compare netctl compose with docker compose over SSH o
 bench-floating: setup build ## measure the failover of floating addresses beside keepalived
 	@$(PACKAGES) floating
 	go run ./bench/floating $(BENCH)
+
+bench-addresses: setup build ## compare static addresses, services on the LAN and outbound gateways with plain setups
+	go run ./bench/addresses $(BENCH)
 
 bench-tunnel: setup build ## compare tunnel nodes with plain WireGuard, and measure their idle cost
 	@$(PACKAGES) bench
