@@ -36,7 +36,7 @@ type cluster struct {
 	host  lab.Host
 	tasks map[string]swarm.Task
 	flows []flow
-	// arrived contains the payload of each datagram that a server has received.
+	// arrived maps the ID of each request that a server has received to its source, as an address with a port.
 	arrived sync.Map
 	// held blocks the responses to /held while it is locked.
 	held sync.RWMutex
@@ -56,7 +56,7 @@ func newCluster(t *testing.T, datapath string, hosts int) *cluster {
 		DaemonFlags: []string{"--datapath", datapath}}, "whoami.tar")
 	c := &cluster{Lab: l, host: l.Hosts()[0], tasks: map[string]swarm.Task{}}
 	must(t, c.host.Call(t.Context(), http.MethodPost, "/networks/create",
-		map[string]any{"Name": "app", "Driver": "overlay", "EnableIPv6": true}, nil))
+		map[string]any{"Name": "app", "Driver": "overlay", "EnableIPv6": true, "IPAM": ipam(staticAddrs, nil)}, nil))
 	port := func(number uint32, mode swarm.PortConfigPublishMode, protocols ...network.IPProtocol) lab.Option {
 		return func(s *swarm.ServiceSpec) {
 			for _, p := range protocols {
@@ -85,16 +85,18 @@ func newCluster(t *testing.T, datapath string, hosts int) *cluster {
 			}
 		}
 	}
-	c.serve(t, l.RoutedClient().NamespacePath())
+	c.serve(t, l.RoutedClient().NamespacePath(), serverPort)
 	c.addFlows(t)
+	c.addServiceAddresses(t)
 	must(t, c.run(t.Context(), "", observers))
 	return c
 }
 
-// observers counts the packets of clients and of other nodes that pass the host's network stack.
+// observers counts the packets of clients and of other nodes that pass the host's network stack. It ignores the VNI 0
+// of outbound gateways, whose packets pass the stack on both datapaths.
 const observers = `nft 'table inet observe { counter clients {}; counter nodes {};
 	chain f { type filter hook forward priority -500; iifname eth1 th sport != 7000 counter name clients; };
-	chain i { type filter hook input priority -500; udp dport 4789 counter name nodes; }; }'`
+	chain i { type filter hook input priority -500; udp dport 4789 @th,96,24 != 0 counter name nodes; }; }'`
 
 func (c *cluster) start(t *testing.T, name string, options ...lab.Option) {
 	endpoint := func(s *swarm.ServiceSpec) { s.EndpointSpec = &swarm.EndpointSpec{} }
@@ -108,7 +110,7 @@ func (c *cluster) start(t *testing.T, name string, options ...lab.Option) {
 		c.tasks[name] = tasks[0]
 		return nil
 	})
-	c.serve(t, c.namespace(name))
+	c.serve(t, c.namespace(name), serverPort)
 }
 
 // namespace returns the path of a task's namespace, or of the host's namespace for "".
@@ -120,17 +122,17 @@ func (c *cluster) namespace(task string) string {
 }
 
 // serve starts an HTTP server and a UDP echo server.
-func (c *cluster) serve(t *testing.T, namespace string) {
-	address := fmt.Sprint("[::]:", serverPort)
+func (c *cluster) serve(t *testing.T, namespace string, port uint16) {
+	address := fmt.Sprint("[::]:", port)
 	listener, err := netns.Listen(t.Context(), namespace, "tcp", address)
 	must(t, err)
 	server := &http.Server{ReadHeaderTimeout: time.Minute}
 	server.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		c.arrived.Store(r.URL.RawQuery, r.RemoteAddr)
 		if r.URL.Path == "/missing" {
 			http.NotFound(w, r)
 		}
 		if r.URL.Path == "/held" {
-			c.arrived.Store(r.URL.RawQuery, true)
 			c.held.RLock()
 			defer c.held.RUnlock()
 		}
@@ -154,7 +156,7 @@ func (c *cluster) echo(t *testing.T, namespace, address string) {
 			if errors.Is(err, net.ErrClosed) {
 				return
 			} else if err == nil {
-				c.arrived.Store(string(buffer[:n]), true)
+				c.arrived.Store(string(buffer[:n]), from.String())
 				_, _ = socket.WriteTo(buffer[:n], from) // a setting may reject the reply
 			}
 		}

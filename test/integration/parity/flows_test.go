@@ -29,22 +29,36 @@ const proxiedName = "remote.test"
 // flow is one path with one protocol and address family.
 type flow struct {
 	path, protocol string
-	// from is the client's task, or "" for the client behind the router.
+	// from is the client's task, or one of the constants below.
 	from string
 	to   netip.AddrPort
+	// source is the address that the server must see. It is invalid if any address is correct.
+	source netip.Addr
 }
+
+// The clients that are not tasks. The router is a machine on the hosts' LAN.
+const fromClient, fromRouter, fromHost = "", "(router)", "(host)"
 
 func (f flow) String() string {
 	return f.path + "/" + f.protocol + map[bool]string{true: "4", false: "6"}[f.to.Addr().Is4()]
 }
 
+// add adds a flow for each address and protocol. sources is nil, or contains the source for each address.
+func (c *cluster) add(path, from string, sources, addrs []netip.Addr, port uint16, protocols ...string) {
+	for i, a := range addrs {
+		for _, p := range protocols {
+			f := flow{path: path, protocol: p, from: from, to: netip.AddrPortFrom(a, port)}
+			if sources != nil {
+				f.source = sources[i]
+			}
+			c.flows = append(c.flows, f)
+		}
+	}
+}
+
 func (c *cluster) addFlows(t *testing.T) {
 	add := func(path, from string, addrs []netip.Addr, port uint16, protocols ...string) {
-		for _, a := range addrs {
-			for _, p := range protocols {
-				c.flows = append(c.flows, flow{path, p, from, netip.AddrPortFrom(a, port)})
-			}
-		}
+		c.add(path, from, nil, addrs, port, protocols...)
 	}
 	host := lab.ClientLinkAddrs(1)
 	add("mesh-remote", "", host, 8001, "tcp", "udp")
@@ -54,6 +68,11 @@ func (c *cluster) addFlows(t *testing.T) {
 	add("mesh-bound", "", host, 8005, "udp")
 	add("proxy", "", host, 80, "tcp")
 	add("outbound", "local", lab.ClientAddrs(), serverPort, "tcp", "udp")
+	add("vip", "local", c.remoteVIPs(t), serverPort, "tcp", "udp")
+}
+
+// remoteVIPs returns the IPv4 and the IPv6 virtual IP of the service remote.
+func (c *cluster) remoteVIPs(t *testing.T) []netip.Addr {
 	var remote swarm.Service
 	must(t, c.host.Call(t.Context(), http.MethodGet, "/services/remote", nil, &remote))
 	var vips []netip.Addr
@@ -67,7 +86,8 @@ func (c *cluster) addFlows(t *testing.T) {
 	if len(vips) != 2 {
 		t.Fatalf("the virtual IPs are %v, want one of each family", vips)
 	}
-	add("vip", "local", vips, serverPort, "tcp", "udp")
+	slices.SortFunc(vips, netip.Addr.Compare)
+	return vips
 }
 
 // connection sends HTTP requests or datagrams.
@@ -78,11 +98,22 @@ type connection struct {
 	first string
 }
 
-func (c *cluster) dial(ctx context.Context, f flow, timeout time.Duration) (*connection, error) {
-	namespace := c.RoutedClient().NamespacePath()
-	if f.from != "" {
-		namespace = c.namespace(f.from)
+// client returns the namespace of a flow's client, and its name for netctl trace.
+func (c *cluster) client(f flow) (namespace, name string) {
+	family := map[bool]int{false: 1}[f.to.Addr().Is4()]
+	switch f.from {
+	case fromClient:
+		return c.RoutedClient().NamespacePath(), lab.ClientAddrs()[family].String()
+	case fromRouter:
+		return c.Router().NamespacePath(), lab.ClientLinkAddrs(lab.RouterNumber)[family].String()
+	case fromHost:
+		return c.host.NamespacePath(), "host"
 	}
+	return c.namespace(f.from), c.tasks[f.from].ID
+}
+
+func (c *cluster) dial(ctx context.Context, f flow, timeout time.Duration) (*connection, error) {
+	namespace, _ := c.client(f)
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	conn, err := netns.Dial(ctx, namespace, f.protocol, f.to.String())
@@ -145,10 +176,8 @@ func (c *connection) exchange(times int, timeout time.Duration) error {
 
 // traced returns whether netctl trace delivers a flow's first packet, and whether it says that it may be wrong.
 func (c *cluster) traced(ctx context.Context, f flow) (delivered, unsure bool, err error) {
-	q := url.Values{"from": {c.tasks[f.from].ID}, "to": {f.to.String()}, "protocol": {f.protocol}}
-	if f.from == "" {
-		q.Set("from", lab.ClientAddrs()[map[bool]int{false: 1}[f.to.Addr().Is4()]].String())
-	}
+	_, from := c.client(f)
+	q := url.Values{"from": {from}, "to": {f.to.String()}, "protocol": {f.protocol}}
 	var r diag.Route
 	err = c.host.Call(ctx, http.MethodGet, "/shoal/trace?"+q.Encode(), nil, &r)
 	doubts := slices.Clone(r.Notes)

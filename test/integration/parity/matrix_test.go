@@ -73,7 +73,7 @@ func (c *cluster) openAll(t *testing.T) (open []*connection, err error) {
 			conn, err := c.dial(t.Context(), f, labtest.Within(time.Second))
 			if err == nil {
 				t.Cleanup(func() { _ = conn.Close() }) // measure has usually closed it
-				err = conn.exchange(2, labtest.Within(time.Second))
+				err = errors.Join(conn.exchange(2, labtest.Within(time.Second)), c.checkSource(f, conn))
 			}
 			if errs[i] = nil; err != nil {
 				errs[i] = fmt.Errorf("%s fails without the setting: %w", f, err)
@@ -155,7 +155,7 @@ func (c *cluster) connect(ctx context.Context, f flow, timeout time.Duration, r 
 		if err != nil {
 			return
 		}
-		err = errors.Join(conn.exchange(2, timeout), conn.Close())
+		err = errors.Join(conn.exchange(2, timeout), c.checkSource(f, conn), conn.Close())
 		if _, arrived := c.arrived.Load(conn.first); r.connected == 0 {
 			r.arrived = arrived || conn.isTCP()
 		}
@@ -253,7 +253,8 @@ func TestMatrix(t *testing.T) {
 				var group errgroup.Group
 				group.Go(func() (err error) { fast, err = ebpf.measure(t, s, p); return err })
 				group.Go(func() (err error) { slow, err = kernel.measure(t, s, p); return err })
-				must(t, group.Wait())
+				// Another source address is a failure at every pace, and even if both datapaths agree.
+				must(t, errors.Join(group.Wait(), ebpf.checkOutbound(t.Context()), kernel.checkOutbound(t.Context())))
 				if found = faults(s, ebpf.flows, fast, slow); len(found) == 0 {
 					return
 				}

@@ -39,7 +39,7 @@ func on(paths ...string) func(flow) bool {
 func settings() []setting {
 	return slices.Concat([]setting{{name: "none", known: true, staysFast: true, works: all}},
 		iptablesSettings(), nftablesSettings(), trafficControlSettings(), routingSettings(), conntrackSettings(),
-		taskSettings())
+		taskSettings(), gatewaySettings())
 }
 
 // place is a chain, with a condition that spares the cluster's control traffic.
