@@ -67,6 +67,7 @@ type shared struct {
 	roots    atomic.Pointer[x509.CertPool]
 	history  history
 	project  project
+	partner  partner
 	notified notifications
 	said     transcript
 	// databaseUse is locked to stop the database's clients.
@@ -188,11 +189,15 @@ func (c *cluster) deploy(ctx context.Context, r release) error {
 	return c.run(ctx, "stack deploy -c stack.yaml soak")
 }
 
+// unusedAddr returns the nth address of the lab's subnet that no host can have.
+func (c *cluster) unusedAddr(n byte) netip.Addr {
+	address := c.Lab.Outside().As4()
+	address[3] = lab.MaxHosts + n
+	return netip.AddrFrom4(address)
+}
+
 // setUp deploys the workload.
 func (c *cluster) setUp(ctx context.Context) error {
-	address := c.Lab.Outside().As4()
-	address[3] = lab.MaxHosts + 1
-	c.floating = netip.AddrFrom4(address)
 	if err := errors.Join(lab.CopyWithClock(c.Netctl, c.path("netctl"), 0), os.Mkdir(c.path("journal"), 0o755),
 		c.setClocks(ctx), c.loadImages(ctx), c.run(ctx, "swarm update --snapshot-interval 1000")); err != nil {
 		return err
@@ -203,7 +208,7 @@ func (c *cluster) setUp(ctx context.Context) error {
 		return c.run(ctx, "address create web "+c.floating.String())
 	})
 	if err == nil {
-		err = errors.Join(c.keepStandbys(ctx), c.deploy(ctx, first), c.editProject(ctx))
+		err = errors.Join(c.keepStandbys(ctx), c.deployAddresses(ctx), c.deploy(ctx, first), c.editProject(ctx))
 	}
 	if err != nil {
 		return err

@@ -92,7 +92,7 @@ func documented(t *testing.T) (names []string) {
 func TestEveryCommandAndLabelIsUsedOrExempted(t *testing.T) {
 	source := read(t, "cluster.go", "operations.go", "faults.go", "invariants.go", "membership.go", "time.go",
 		"auth.go", "imageupdate.go", "notify.go", "project.go", "team.go", "tunnel.go", "upgrade.go", "stack.yaml",
-		"failover.go", "returning.go", "compose.go")
+		"failover.go", "returning.go", "compose.go", "addresses.go")
 	exempted := map[string]bool{}
 	for _, e := range exemptions {
 		for name := range strings.SplitSeq(e.names, ",") {

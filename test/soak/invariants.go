@@ -45,6 +45,9 @@ var settling = []invariant{
 	{"a published UDP port responds on every host", (*cluster).datagramsReturn, true},
 	{"the project keeps its data, files and image", (*cluster).projectIsIntact, true},
 	{"standalone containers keep running", (*cluster).containersRespond, true},
+	{"a static address responds and is the source", (*cluster).staticAddressWorks, true},
+	{"the LAN and the node reach a service on the LAN", (*cluster).lanServiceResponds, true},
+	{"outbound connections use their gateways", (*cluster).gatewaysWork, true},
 	{"a request wakes a service without tasks", (*cluster).idleServiceWakes, true},
 	{"the cron job runs", journalChanges("job"), true},
 	{"the denied client is rejected", journalChanges("denied"), true},
@@ -55,6 +58,8 @@ var settling = []invariant{
 // settled lists the invariants that are checked after the clients have stopped.
 var settled = []invariant{
 	{"the history of the database is linearizable", (*cluster).historyIsLinearizable, false},
+	{"two tasks never use one address on the LAN", (*cluster).lanAddressWasUnique, false},
+	{"no outbound packet has another source address", (*cluster).sourcesWereFixed, false},
 	{"planned operations lose no request", (*cluster).nothingWasLost, false},
 	{"planned operations log no error", (*cluster).nothingWasLogged, false},
 	{"planned operations send no notification", (*cluster).nothingWasSent, false},

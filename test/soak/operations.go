@@ -120,7 +120,7 @@ func (c *cluster) deployNewer(ctx context.Context) error {
 	if !c.runsRelease() && c.deployments%2 == 1 {
 		r.Labels = append(r.Labels, httpOptions...)
 	}
-	if err := c.deploy(ctx, r); err != nil {
+	if err := errors.Join(c.updateAddresses(ctx), c.deploy(ctx, r)); err != nil {
 		return err
 	}
 	return c.await(ctx, "the new release", func(ctx context.Context) error {
@@ -132,9 +132,16 @@ func (c *cluster) deployNewer(ctx context.Context) error {
 	})
 }
 
-// rollBack updates a service first if it has no previous version.
 func (c *cluster) rollBack(ctx context.Context) error {
-	service := pick(c.random, "soak_web", "soak_db")
+	err := c.rollBackService(ctx, pick(c.random, "soak_web", "soak_db"))
+	for _, service := range c.addressServices() {
+		err = errors.Join(err, c.rollBackService(ctx, service))
+	}
+	return err
+}
+
+// rollBackService updates a service first if it has no previous version.
+func (c *cluster) rollBackService(ctx context.Context, service string) error {
 	previous, err := c.query(ctx, "service inspect --format {{if.PreviousSpec}}yes{{end}} "+service)
 	if err == nil && len(previous) == 0 {
 		err = c.run(ctx, "service update --quiet --force "+service)

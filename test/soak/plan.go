@@ -32,6 +32,9 @@
 // The operations compose-stop, compose-rm, compose-down and compose-rollback use netctl compose on that project.
 // With -from-release, the project is first deployed after the upgrade.
 //
+// Three services have a static address, an address on the LAN, and outbound gateways. Deployments and rollbacks replace
+// their tasks. A machine on the LAN watches their addresses at all times. With -from-release, they follow the upgrade.
+//
 // All steps run with standby copies. The operation lose-database destroys the database's node with its disk, and fails
 // over. The database must then contain every write that was acknowledged before the copy's time. old-database restores
 // an older image of that node instead, and runs the failover that netctl status offers.

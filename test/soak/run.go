@@ -24,6 +24,11 @@ func Run(ctx context.Context, cfg Config, steps iter.Seq[Step]) (begun []Step, e
 		return nil, err
 	}
 	defer c.notified.Close()
+	c.floating = c.unusedAddr(1)
+	defer c.partner.close()
+	if err := c.startPartner(ctx); err != nil {
+		return nil, fmt.Errorf("start the partner: %w", err)
+	}
 	if err := c.setUp(ctx); err != nil {
 		return nil, fmt.Errorf("deploy the workload: %w", err)
 	}

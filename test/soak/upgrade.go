@@ -18,7 +18,8 @@ func (c *cluster) upgrade(ctx context.Context) error {
 	if err := c.replaceDaemons(ctx, build); err != nil || c.project.exists() {
 		return err
 	}
-	return c.await(ctx, "project mode", c.editProject) // the nodes must agree on the new version
+	return errors.Join(c.deployAddresses(ctx),
+		c.await(ctx, "project mode", c.editProject)) // the nodes must agree on the new version
 }
 
 func (c *cluster) replaceDaemons(ctx context.Context, build string) error {
