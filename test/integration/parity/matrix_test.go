@@ -258,6 +258,7 @@ func TestMatrix(t *testing.T) {
 				if found = faults(s, ebpf.flows, fast, slow); len(found) == 0 {
 					return
 				}
+				t.Logf("with %s to settle: %s", p.settle, found[0]) // it explains a slow run
 			}
 			t.Errorf("%s\n%s", s.apply, strings.Join(found, "\n"))
 		})

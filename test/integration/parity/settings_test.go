@@ -219,9 +219,11 @@ func nftablesSettings() (out []setting) {
 		out = append(out, s)
 	}
 	const perClient = "set s { type ipv4_addr; flags dynamic; %s };"
+	// A limit for all clients has no room for the concurrent connections of the outbound gateways.
+	shared := fmt.Sprint("th dport != ", gatewayPorts+1, "-", gatewayPorts+2, " ")
 	for _, l := range []struct{ name, objects, rule string }{
-		{"ct count over", "", "ct count over 20"},
-		{"ct count after a statement", "", "ct mark set ct mark ct count over 20"},
+		{"ct count over", "", shared + "ct count over 20"},
+		{"ct count after a statement", "", shared + "ct mark set ct mark ct count over 20"},
 		{"ct count per client", fmt.Sprintf(perClient, ""), "ct state new add @s { ip saddr ct count over 12 }"},
 		{"ct count of a set", fmt.Sprintf(perClient, "ct count over 12;"), "ct state new add @s { ip saddr }"},
 	} {
