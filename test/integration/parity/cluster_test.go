@@ -93,9 +93,10 @@ func newCluster(t *testing.T, datapath string, hosts int) *cluster {
 }
 
 // observers counts the packets of clients and of other nodes that pass the host's network stack. It ignores the VNI 0
-// of outbound gateways, whose packets pass the stack on both datapaths.
+// and the ports of outbound gateways, whose packets pass the stack on both datapaths.
 const observers = `nft 'table inet observe { counter clients {}; counter nodes {};
-	chain f { type filter hook forward priority -500; iifname eth1 th sport != 7000 counter name clients; };
+	chain f { type filter hook forward priority -500;
+		iifname eth1 th sport != { 7000, 7011, 7012 } counter name clients; };
 	chain i { type filter hook input priority -500; udp dport 4789 @th,96,24 != 0 counter name nodes; }; }'`
 
 func (c *cluster) start(t *testing.T, name string, options ...lab.Option) {
