@@ -30,6 +30,18 @@ func downReason(task *Namespace, link Interface) string {
 		link.LAN)
 }
 
+// passParent moves a packet to a task's subinterface. The parent's tc filters and ingress chains see the frame first,
+// also if it comes from another subinterface.
+func (t *tracer) passParent(w walk, task *Namespace, link Interface) walk {
+	if host := t.namespace(task.Node, ""); host != nil {
+		w.at, w.by = host, link.Parent
+		w.noteUnmodeled(host)
+		t.filtered(&w, host.Rules, ruleset.Ingress, "") // this hook never ends a path
+	}
+	w.at, w.in = task, link.Name
+	return w
+}
+
 // enterLAN follows a packet from outside the cluster to a task on a LAN, which it reaches without passing a host. It
 // returns false for other destinations.
 func (t *tracer) enterLAN(w walk) bool {
@@ -37,13 +49,7 @@ func (t *tracer) enterLAN(w walk) bool {
 	if task == nil {
 		return false
 	}
-	// The parent's tc filters and ingress chains see a frame before the subinterface does.
-	if host := t.namespace(task.Node, ""); host != nil {
-		w.at, w.by = host, link.Parent
-		w.noteUnmodeled(host)
-		t.filtered(&w, host.Rules, ruleset.Ingress, "") // this hook never ends a path
-	}
-	w.at, w.in = task, link.Name
+	w = t.passParent(w, task, link)
 	if link.Down {
 		t.end(w.addHop("network "+link.LAN, link.Name, "interface is down"), Dropped, downReason(task, link))
 	} else {
@@ -70,9 +76,7 @@ func (t *tracer) forwardLAN(w walk, parent string, route Route) bool {
 	case task.Node == w.at.Node && link.Parent == parent:
 		t.end(leaving, Dropped, fmt.Sprintf("%s does not pass frames from this node to %s", parent, task.where()))
 	default:
-		w = w.addHop(routes, route.String(), "to "+task.where()+" on network "+link.LAN)
-		w.at, w.in = task, link.Name
-		t.arrive(w)
+		t.arrive(t.passParent(w.addHop(routes, route.String(), "to "+task.where()+" on network "+link.LAN), task, link))
 	}
 	return true
 }
