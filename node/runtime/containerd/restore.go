@@ -100,7 +100,9 @@ func (r *Runtime) sweep(ctx context.Context, records map[string]*record, found *
 // adoptRecord registers the container of a record, and brings record and task in line. t is nil if there is no task.
 func (r *Runtime) adoptRecord(ctx context.Context, c *container, t *task.Process) error {
 	id := c.rec.Spec.ID
+	r.mu.Lock() // the watchers of earlier containers already run
 	r.containers[id] = c
+	r.mu.Unlock()
 	switch {
 	case c.rec.State == runtime.Exited:
 		c.finish()
