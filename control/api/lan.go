@@ -102,7 +102,9 @@ func (r LANReport) Parent(n *swarm.Network) (LANInterface, error) {
 		subnet = subnets[0]
 	}
 	err := fmt.Errorf("no parent interface is in the subnet %s of network %s", subnet, n.Spec.Name)
-	if name != "" && find(func(i LANInterface) bool { return i.Name == name }) < 0 {
+	if find(func(i LANInterface) bool { return i.Name == name }) >= 0 {
+		err = fmt.Errorf("%w, and %s is in another subnet", err, name)
+	} else if name != "" {
 		err = fmt.Errorf("%w, and %s does not exist", err, name)
 	}
 	return LANInterface{}, err

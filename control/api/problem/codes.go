@@ -146,7 +146,7 @@ var (
 	LANGatewaySilent = define("lan-gateway-silent", KindNode, Error,
 		"A task on node {node} cannot verify that its address is free",
 		"Check the node's connection to the LAN, and the network's gateway. If the task's previous node is powered "+
-			"off, drain that node.")
+			"off, drain that node, and run docker service update --force.")
 	OutboundGatewayLost = define("outbound-gateway-lost", KindNode, Error,
 		"Tasks on node {node} have lost their outbound gateway",
 		"Their outbound connections are rejected. Restore the gateway, or change the label shoal.outbound.")
