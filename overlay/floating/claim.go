@@ -222,6 +222,9 @@ func (c *Claim) Status(now time.Time) ClaimStatus {
 		s.Problem = InUse
 		s.Reason = fmt.Sprintf("the machine with the MAC address %s uses %s", net.HardwareAddr(c.other.MAC[:]),
 			c.other.Claim)
+		if c.other.MAC == c.cfg.MAC {
+			s.Reason = fmt.Sprintf("the service's previous task still uses %s", c.other.Claim)
+		}
 	case !c.held && c.needsWitness() && c.gatewaySilent():
 		s.Problem = Unverified
 		s.Reason = fmt.Sprintf("the gateway %s does not respond, so another task may use %s behind a partition",

@@ -136,7 +136,7 @@ func TestClaimNamesItsProblem(t *testing.T) {
 	s.run(t, time.Second)
 	blocked, cutOff := s.add(0, false), s.add(1, true)
 	s.run(t, 5*time.Second)
-	if got := blocked.Status(s.now); got.Problem != InUse || !strings.Contains(got.Reason, "02:42:00:00:00:35") {
+	if got := blocked.Status(s.now); got.Problem != InUse || !strings.Contains(got.Reason, "previous task") {
 		t.Errorf("beside the holder: %+v", got)
 	}
 	if got := cutOff.Status(s.now); got.Problem != Unverified || got.Held {
