@@ -60,7 +60,8 @@ func TestFlow(t *testing.T) {
 	got, err := parseFlow(aFlow(t))
 	want := Tracked{
 		Flow: Flow{Protocol: unix.IPPROTO_TCP, Source: netip.MustParseAddrPort("10.0.1.8:36484"),
-			Dest: netip.MustParseAddrPort("10.0.1.2:80"), Server: netip.MustParseAddrPort("10.0.1.3:80")},
+			Dest: netip.MustParseAddrPort("10.0.1.2:80"), Server: netip.MustParseAddrPort("10.0.1.3:80"),
+			SNAT: netip.MustParseAddr("10.0.1.8")},
 		Sent: Traffic{6, 392}, Received: Traffic{4, 403}, Zone: 7, Ended: true,
 	}
 	if err != nil || got != want {
