@@ -140,18 +140,18 @@ var (
 	ParentMissing = define("parent-missing", KindNode, Error, "Node {node} has lost the parent interface of a network",
 		"Restore the interface, or move the tasks with netctl node drain {node}.")
 	LANAddressInUse = define("lan-address-in-use", KindNode, Error,
-		"Another machine uses the address of a task on node {node}",
+		"Node {node} has a task whose LAN address is already in use",
 		"Remove the address from that machine and from the DHCP range, or set another address in the label "+
 			"shoal.address. If the machine is a node that is down, start its shoald or power it off.")
 	LANGatewaySilent = define("lan-gateway-silent", KindNode, Error,
-		"A task on node {node} cannot verify that its address is free",
+		"Node {node} gets no response from the gateway of a LAN",
 		"Check the node's connection to the LAN, and the network's gateway. If the task's previous node is powered "+
 			"off, drain that node, and run docker service update --force.")
 	OutboundGatewayLost = define("outbound-gateway-lost", KindNode, Error,
-		"Tasks on node {node} have lost their outbound gateway",
+		"Node {node} has tasks that lost their outbound gateway",
 		"Their outbound connections are rejected. Restore the gateway, or change the label shoal.outbound.")
 	OutboundWithoutDNS = define("outbound-without-dns", KindNode, Error,
-		"Tasks on node {node} cannot resolve names through their outbound gateway",
+		"Node {node} has tasks whose outbound gateway provides no DNS server",
 		"Set the service's DNS servers with docker service update --dns-add, or with dns in its Compose file.")
 	// NetworkRepaired is reported for 10 minutes after a repair.
 	NetworkRepaired = define("network-repaired", KindNode, Notice, "Node {node} repaired its network configuration",

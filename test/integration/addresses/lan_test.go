@@ -201,7 +201,7 @@ func TestServiceOnLAN(t *testing.T) {
 		}, reconnect)
 	})
 	c.step("the node loses only the managers", func(c *cluster) {
-		c.statusNames("!Another machine")
+		c.statusNames("!already in use")
 		task = c.survives(task, func(h lab.Host) {
 			loseManagers(h)
 			c.statusNames("uses " + hubAddrs[0].String())
@@ -265,6 +265,6 @@ func (c *cluster) waitsForItsAddress() {
 	c.statusNames("uses " + addr.String())
 	c.run(laptop, fmt.Sprintf("ip addr del %s/24 dev eth0", addr))
 	c.expect(c.lab.Router().NamespacePath(), addr, c.reply(c.running("late", 1, nil)[0]))
-	c.statusNames("!Another machine")
+	c.statusNames("!already in use")
 	c.remove("late")
 }
