@@ -36,7 +36,10 @@ func (t *tracer) passParent(w walk, task *Namespace, link Interface) walk {
 	if host := t.namespace(task.Node, ""); host != nil {
 		w.at, w.by = host, link.Parent
 		w.noteUnmodeled(host)
-		t.filtered(&w, host.Rules, ruleset.Ingress, "") // this hook never ends a path
+		received := w
+		received.sent = false
+		t.filtered(&received, host.Rules, ruleset.Ingress, "") // this hook never ends a path
+		w.hops = received.hops
 	}
 	w.at, w.in = task, link.Name
 	return w

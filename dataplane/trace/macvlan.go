@@ -11,6 +11,9 @@ import (
 func (t *tracer) forwardMacvlan(w walk, link Interface, route Route, next netip.Addr) {
 	if n, in := t.macvlanNeighbor(w.at.Node, link, next); n != nil {
 		w = w.addHop(routes, route.String(), "to "+n.where())
+		if task, own := t.lanTask(next); task == n {
+			w = t.passParent(w, task, own)
+		}
 		w.at, w.in = n, in
 		t.arrive(w)
 		return
