@@ -37,9 +37,16 @@ func on(paths ...string) func(flow) bool {
 }
 
 func settings() []setting {
-	return slices.Concat([]setting{{name: "none", known: true, staysFast: true, works: all}},
+	out := slices.Concat([]setting{{name: "none", known: true, staysFast: true, works: all}},
 		iptablesSettings(), nftablesSettings(), trafficControlSettings(), routingSettings(), conntrackSettings(),
 		taskSettings(), gatewaySettings())
+	for i, s := range out {
+		// The conntrack entries that eBPF creates have no counters, so these rules never match their connections.
+		if strings.Contains(s.name, "connbytes") || strings.Contains(s.name, "ct packets") {
+			out[i].onlyNew = true
+		}
+	}
+	return out
 }
 
 // place is a chain, with a condition that spares the cluster's control traffic.
