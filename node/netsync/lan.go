@@ -25,7 +25,7 @@ type Claims interface {
 
 // lanState is what the syncer knows about the tasks on macvlan and ipvlan networks.
 type lanState struct {
-	// created contains the time at which each subinterface was created. Only the step uses it and conditions.
+	// created contains the creation time of each subinterface. Only the step accesses created and conditions.
 	created    map[vxlan.LinkID]int64
 	conditions []api.Condition
 	// claims contains the IDs of each task's claims, and blocked the tasks that lack a claim. Syncer.mu guards both.
