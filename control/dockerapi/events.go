@@ -13,6 +13,7 @@ import (
 	"shoal/control/api"
 	"shoal/control/dockerapi/wire"
 	"shoal/control/store"
+	"shoal/internal/wait"
 )
 
 // eventBuffer is how many commits a reader of events may lag behind.
@@ -25,31 +26,28 @@ const membershipCheck = time.Second
 // ctx ends, in order and from one goroutine. While the node is not a manager there are no such events. Some are lost if
 // the reader lags too far behind, or if the manager replaces its state by a snapshot.
 func (a *API) Events(ctx context.Context, send func(events.Message)) {
-	check := time.NewTicker(membershipCheck)
-	defer check.Stop()
 	for {
 		if s := a.cfg.Store(); s != nil {
-			a.follow(ctx, s, check.C, send)
+			a.follow(ctx, s, send)
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Tick(ctx, membershipCheck) != nil {
 			return
-		case <-check.C:
 		}
 	}
 }
 
 // follow sends the events of one store until ctx ends, the node no longer uses that store, or changes were lost.
-func (a *API) follow(ctx context.Context, s *store.Store, check <-chan time.Time, send func(events.Message)) {
+func (a *API) follow(ctx context.Context, s *store.Store, send func(events.Message)) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	batches := s.Subscribe(ctx, eventBuffer)
-	for {
+	for check := time.After(wait.UntilTick(membershipCheck)); ; {
 		select {
 		case <-check:
 			if a.cfg.Store() != s {
 				return
 			}
+			check = time.After(wait.UntilTick(membershipCheck))
 		case batch, ok := <-batches:
 			if !ok || batch.Err != nil {
 				return

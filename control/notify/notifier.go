@@ -71,7 +71,7 @@ func Run(ctx context.Context, cfg Config) { (&notifier{Config: cfg, send: send})
 func (n *notifier) run(ctx context.Context) {
 	requestCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
-	for pause := passPause; wait.Sleep(ctx, pause) == nil; {
+	for pause := passPause; wait.Sleep(ctx, pause-passPause) == nil && wait.Tick(ctx, passPause) == nil; {
 		began := time.Now()
 		n.pass(requestCtx, began)
 		pause = min(max(passPause, restFactor*time.Since(began)), passPauseMax)

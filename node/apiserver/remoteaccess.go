@@ -16,12 +16,13 @@ import (
 	"shoal/control/api"
 	"shoal/control/certs"
 	"shoal/internal/connlimit"
+	"shoal/internal/wait"
 	"shoal/node/apiauth"
 )
 
 const (
-	// listenerInterval is how often the node compares its listeners with the cluster's settings, and retries a port.
-	listenerInterval = 500 * time.Millisecond
+	// listenerInterval is how often the node checks whether it has become a manager, and retries a port.
+	listenerInterval = time.Second
 	// listenerGrace lets the request that closed a listener receive its response.
 	listenerGrace = time.Second
 )
@@ -88,10 +89,12 @@ func (s *Server) serveUsers(ctx context.Context, handler http.Handler) {
 	ui := managedListener{listen: s.listenForUI, handler: s.uiHandler(handler), logger: s.cfg.Logger}
 	defer remote.apply("")
 	defer ui.apply("")
-	for tick := time.Tick(listenerInterval); ; {
+	for {
+		var changed <-chan struct{}
 		var port uint16
 		var addr, socket string
 		if state := s.cfg.LastState(); state != nil {
+			changed = state.Changed(api.KindCluster, api.KindService)
 			if c := state.View().Cluster(); c != nil && c.Remote.Enabled {
 				port, addr = c.Remote.Port, ":"+strconv.Itoa(int(c.Remote.Port))
 			}
@@ -104,7 +107,8 @@ func (s *Server) serveUsers(ctx context.Context, handler http.Handler) {
 			s.cfg.ReportRemoteAccess(port, remote.err)
 		}
 		select {
-		case <-tick:
+		case <-changed:
+		case <-time.After(wait.UntilTick(listenerInterval)):
 		case <-ctx.Done():
 			return
 		}

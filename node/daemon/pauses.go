@@ -21,7 +21,7 @@ const (
 // reportFailedThaws reports the containers that a pause has left frozen, until ctx ends.
 func (d *Daemon) reportFailedThaws(ctx context.Context) {
 	var reported []api.Condition
-	for d.host.Freezer != nil && wait.Sleep(ctx, pauseCheck) == nil {
+	for d.host.Freezer != nil && wait.Tick(ctx, pauseCheck) == nil {
 		var found []api.Condition
 		if cgroups, err := d.host.Freezer.Stuck(); len(cgroups) > 0 {
 			found = problem.Conditions(problem.ThawFailed,

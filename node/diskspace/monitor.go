@@ -119,7 +119,7 @@ func (m *Monitor) Filesystems() []Filesystem {
 // Run takes a sample every five seconds until ctx ends.
 func (m *Monitor) Run(ctx context.Context) {
 	m.sample(ctx)
-	for wait.Sleep(ctx, period) == nil {
+	for wait.Tick(ctx, period) == nil {
 		m.sample(ctx)
 	}
 }
