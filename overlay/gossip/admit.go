@@ -24,6 +24,8 @@ type admission struct {
 	self string
 	// admits is Config.Admit. If it is nil, all nodes may take part.
 	admits func(nodeID string) error
+	// missing wakes rejoinLoop when a node was rejected, or when the live members have changed.
+	missing chan struct{}
 
 	mu sync.Mutex
 	// refusedAddrs holds the addresses of refused nodes that announced themselves, by id. This node may only not have
@@ -34,7 +36,8 @@ type admission struct {
 }
 
 func newAdmission(self string, admits func(string) error) *admission {
-	return &admission{self: self, admits: admits, refusedAddrs: map[string]string{}, removed: map[string]struct{}{}}
+	return &admission{self: self, admits: admits, refusedAddrs: map[string]string{}, removed: map[string]struct{}{},
+		missing: make(chan struct{}, 1)}
 }
 
 // refusal returns why a node may not take part, nil if it may.
@@ -68,7 +71,14 @@ func (d *admission) NotifyAlive(peer *memberlist.Node) error {
 	if _, noted := d.refusedAddrs[peer.Name]; noted || len(d.refusedAddrs) < refusedMax {
 		d.refusedAddrs[peer.Name] = net.JoinHostPort(peer.Addr.String(), strconv.Itoa(int(peer.Port)))
 	}
+	wakeUp(d.missing)
 	return err
+}
+
+func (d *admission) hasRefused() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return len(d.refusedAddrs) > 0
 }
 
 // takeAdmitted removes and returns the addresses of nodes that were refused and may take part now.

@@ -20,10 +20,15 @@ const roundsMax = 64
 // pushBytes is the size at which a push takes no further owners.
 const pushBytes = answerBytes
 
-// syncLoop compares digests with a random member at each SyncInterval.
+// syncLoop compares digests with a random member at each SyncInterval. That rarely needs a stream, because the
+// responses to probes contain the sum of the digest.
 func (g *Gossip) syncLoop() {
-	for g.wait(jitter(g.pace.SyncInterval)) {
-		g.syncOnce()
+	for round := 1; g.wait(jitter(g.pace.SyncInterval)); round++ {
+		if id := g.agreeingMember(); id != "" && g.hasCompared() && round%idleSlowdown != 0 {
+			g.stats.notePull(id, nil)
+		} else {
+			g.syncOnce()
+		}
 	}
 }
 

@@ -89,6 +89,7 @@ func (withoutDeadline) SetDeadline(time.Time) error { return nil }
 // forwardProbe sends the probe that memberlist writes to the pipe, and writes the response to the pipe. After an error,
 // it only closes the pipe, which memberlist logs as a failed probe.
 func (g *Gossip) forwardProbe(pipe net.Conn, to memberlist.Address) {
+	defer g.net.activity.signal() // a suspicion follows a failure
 	defer pipe.Close()
 	probe := make([]byte, probeBytesMax)
 	n, err := pipe.Read(probe) // memberlist writes a message in one call

@@ -38,6 +38,7 @@ type Gossip struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 	probes probeLog
+	sums   digestSums
 
 	// Joins hold joinMu for reading. Once leaving is set, no further join starts.
 	joinMu  sync.RWMutex
@@ -147,7 +148,7 @@ func Start(cfg Config) (*Gossip, error) {
 	}
 	for _, loop := range []func(){
 		g.startSerfOnContact, g.publishLoop, g.membersLoop, g.rejoinLoop, g.syncLoop, g.gapLoop, g.expireUnseenOwners,
-		g.healthLoop,
+		g.healthLoop, g.roundsLoop, g.pushPullLoop,
 	} {
 		g.wg.Go(loop)
 	}
@@ -164,7 +165,7 @@ func (g *Gossip) open() error {
 	if g.keyring, err = memberlist.NewKeyring(ring, ring[0]); err != nil {
 		return fmt.Errorf("create the gossip keyring: %w", err)
 	}
-	if g.net, err = newTransport(&g.cfg, g.admission, g.serve); err != nil {
+	if g.net, err = newTransport(&g.cfg, g.admission, g.keyring, g.serve); err != nil {
 		return err
 	}
 	g.peers = newPeers(g.net)
@@ -189,8 +190,7 @@ func (g *Gossip) serfConfig() *serf.Config {
 	ml.ProbeInterval, ml.ProbeTimeout = p.ProbeInterval, p.ProbeTimeout
 	ml.SuspicionMult, ml.SuspicionMaxTimeoutMult = p.SuspicionMult, suspicionMaxMult
 	ml.AwarenessMaxMultiplier = 4
-	ml.GossipInterval = p.GossipInterval
-	ml.PushPullInterval = 2 * p.SyncInterval // repairs missed membership updates
+	ml.GossipInterval, ml.PushPullInterval = 0, 0 // see rounds.go
 	ml.TCPTimeout = p.StreamTimeout
 	ml.UDPBufferSize = packetBytes
 	// Ids, keys and signatures do not shrink, and trying took a seventh of the gossip's time. Members that compress are
@@ -234,7 +234,7 @@ func (g *Gossip) Leave(ctx context.Context) error {
 		g.leaving = true
 		g.joinMu.Unlock()
 		g.serf.preventStart()
-		done <- g.serf.ifRunning((*serf.Serf).Leave)
+		done <- g.broadcast((*serf.Serf).Leave)
 	})
 	select {
 	case err := <-done:
@@ -281,6 +281,7 @@ func (g *Gossip) eventLoop() {
 }
 
 func (g *Gossip) handle(ev serf.Event) {
+	g.net.activity.signal() // Serf forwards what it has learned
 	switch ev := ev.(type) {
 	case serf.MemberEvent:
 		if ev.Type == serf.EventMemberJoin {

@@ -78,11 +78,12 @@ func (g *Gossip) recordProbe(addr string, late bool) {
 // pingObserver implements memberlist.PingDelegate.
 type pingObserver struct{ gossip *Gossip }
 
-// AckPayload adds nothing to a response.
-func (pingObserver) AckPayload() []byte { return nil }
+// AckPayload adds the sum of the table's digest to a response. Older nodes ignore it.
+func (o pingObserver) AckPayload() []byte { return o.gossip.ownSum() }
 
 // NotifyPingComplete is called only for responses within ProbeTimeout.
-func (o pingObserver) NotifyPingComplete(member *memberlist.Node, took time.Duration, _ []byte) {
+func (o pingObserver) NotifyPingComplete(member *memberlist.Node, took time.Duration, sum []byte) {
+	o.gossip.recordSum(member.Name, sum)
 	o.gossip.net.roundTrips.Add(member.Address(), took)
 	o.gossip.recordProbe(member.Address(), false)
 }

@@ -99,6 +99,9 @@ func (g *Gossip) membersLoop() {
 		if news = nil; awaited {
 			news = next
 		}
+		if marked || changed {
+			wakeUp(g.admission.missing)
+		}
 		if (marked || changed) && g.cfg.MembersChanged != nil {
 			g.cfg.MembersChanged()
 		}
@@ -253,21 +256,38 @@ func (g *Gossip) rejoinLoop() {
 		if len(targets) > 0 {
 			g.joinAll(targets)
 		}
-		var again <-chan time.Time
-		if len(targets) > 0 || g.serf.running() != nil { // otherwise no other node is known
-			again = g.after(jitter(g.pace.RejoinInterval))
+		if len(targets) == 0 && !g.missesMembers() {
+			select {
+			case <-g.joinKick:
+				continue
+			case <-g.admission.missing:
+			case <-g.ctx.Done():
+				return
+			}
 		}
 		select {
 		case <-g.joinKick:
-		case <-again:
+		case <-g.after(jitter(g.pace.RejoinInterval)):
 		case <-g.ctx.Done():
 			return
 		}
 	}
 }
 
+// missesMembers reports whether a later call of rejoinTargets may return an address, even if nothing changes.
+func (g *Gossip) missesMembers() bool {
+	rejected := g.admission.hasRefused()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return rejected || len(g.missedSince) > 0
+}
+
 // rejoinMax bounds the addresses that are tried at once.
 const rejoinMax = 5
+
+// joinAllMax is the number of live members from which they take turns to contact a missing member. Each contact costs a
+// TLS handshake and an exchange of all members, and one contact is enough.
+const joinAllMax = 8
 
 // rejoinTargets returns the addresses to join now. Nodes that were refused and are admitted now come first. If no
 // member is alive, it returns some of all known addresses. Otherwise it returns one failed member, or one seed that
@@ -277,7 +297,7 @@ func (g *Gossip) rejoinTargets() []string {
 	admitted, members := g.admission.takeAdmitted(), g.Members()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if len(admitted) > 0 && len(g.group) == 0 {
+	if len(admitted) > 0 && len(g.alive) < joinAllMax {
 		return pick(admitted, rejoinMax) // each of them announces the others
 	}
 	for _, a := range admitted {
@@ -308,7 +328,7 @@ func (g *Gossip) inTurn(missing map[string]bool) []string {
 	g.missedSince = since
 	return slices.DeleteFunc(pick(slices.Collect(maps.Keys(missing)), 1), func(a string) bool {
 		rounds := min(now.Sub(since[a])/g.pace.RejoinInterval, 20)
-		return len(g.group) > 0 && rand.IntN(len(g.alive)) >= 1<<rounds
+		return len(g.alive) >= joinAllMax && rand.IntN(len(g.alive)) >= 1<<rounds
 	})
 }
 
@@ -349,6 +369,7 @@ func (g *Gossip) joinOne(addr string) error {
 	s, err := g.serf.start()
 	if err == nil {
 		_, err = s.Join([]string{addr}, false)
+		g.net.activity.signal()
 	}
 	if err != nil {
 		return fmt.Errorf("join gossip at %s: %w", addr, err)
@@ -368,7 +389,7 @@ func (g *Gossip) Forget(ctx context.Context, nodeID string) error {
 	g.mu.Unlock()
 	wakeUp(g.membersKick)
 	done := make(chan error, 1)
-	g.wg.Go(func() { done <- g.serf.ifRunning(func(s *serf.Serf) error { return s.RemoveFailedNodePrune(nodeID) }) })
+	g.wg.Go(func() { done <- g.broadcast(func(s *serf.Serf) error { return s.RemoveFailedNodePrune(nodeID) }) })
 	select {
 	case err := <-done:
 		if err != nil {

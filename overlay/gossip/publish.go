@@ -139,7 +139,7 @@ func (g *Gossip) sendHint() {
 
 // send broadcasts a Serf event. It does not retry after a failure, since the comparison of digests makes up for it.
 func (g *Gossip) send(name string, payload []byte) {
-	if err := g.serf.ifRunning(func(s *serf.Serf) error { return s.UserEvent(name, payload, false) }); err != nil {
+	if err := g.broadcast(func(s *serf.Serf) error { return s.UserEvent(name, payload, false) }); err != nil {
 		g.stats.eventsFailed.Add(1)
 		g.cfg.Logger.Warn("failed to send a gossip event", "error",
 			fmt.Errorf("event %s of %d bytes: %w", name, len(payload), err))

@@ -11,8 +11,9 @@ import (
 )
 
 // idleTimeouts is the number of StreamTimeouts for which a ProtocolPull stream may be idle. A refused node has one
-// StreamTimeout, enough to send a request and receive the reason of the refusal.
-const idleTimeouts = 20
+// StreamTimeout, enough to send a request and receive the reason of the refusal. An idle node sends
+// about one request per minute, which must keep the streams of a small cluster open.
+const idleTimeouts = 200
 
 // serve answers the requests on one stream, one after the other, until the stream ends or its node is refused.
 func (g *Gossip) serve(conn *tls.Conn) {

@@ -40,6 +40,8 @@ type transport struct {
 
 	roundTrips roundtrip.Table // by gossip address
 	delays     delays
+	keyring    *memberlist.Keyring
+	activity   activity
 
 	packetCh chan *memberlist.Packet
 	streamCh chan net.Conn
@@ -58,9 +60,11 @@ type transport struct {
 
 var _ memberlist.NodeAwareTransport = (*transport)(nil)
 
-func newTransport(cfg *Config, door *admission, serve func(*tls.Conn)) (*transport, error) {
+func newTransport(cfg *Config, door *admission, keys *memberlist.Keyring, serve func(*tls.Conn)) (*transport, error) {
 	t := &transport{
 		cfg: cfg, admission: door, server: serverTLS(cfg.ServerTLS, cfg.protocols()), serve: serve,
+		keyring:    keys,
+		activity:   activity{wake: make(chan struct{}, 1)},
 		packetCh:   make(chan *memberlist.Packet, packetsQueued),
 		streamCh:   make(chan net.Conn),
 		contacted:  make(chan struct{}, 1),
@@ -121,6 +125,7 @@ func (t *transport) WriteTo(b []byte, addr string) (time.Time, error) {
 	if err != nil {
 		return time.Time{}, fmt.Errorf("send gossip packet: %w", err)
 	}
+	t.notePacket(b)
 	_, err = t.packets.WriteTo(b, net.UDPAddrFromAddrPort(to))
 	return time.Now(), err
 }
@@ -129,6 +134,7 @@ func (t *transport) WriteTo(b []byte, addr string) (time.Time, error) {
 // is only not known here yet still gets its packets.
 func (t *transport) WriteToAddress(b []byte, addr memberlist.Address) (time.Time, error) {
 	if t.admission.isRemoved(addr.Name) {
+		t.notePacket(b)
 		return time.Now(), nil
 	}
 	return t.WriteTo(b, addr.Addr)
@@ -204,6 +210,7 @@ func (t *transport) readPackets() {
 			continue
 		}
 		wakeUp(t.contacted)
+		t.notePacket(buf[:n])
 		p := &memberlist.Packet{Buf: append([]byte(nil), buf[:n]...), From: from, Timestamp: time.Now()}
 		select {
 		case t.packetCh <- p:
@@ -412,5 +419,5 @@ func (SystemSockets) ListenPacket(at netip.AddrPort) (net.PacketConn, error) {
 	}
 	// Ignore errors: the kernel limits the size anyway, and the protocol tolerates lost packets.
 	_ = c.SetReadBuffer(receiveBytes)
-	return c, nil
+	return withRawCalls(c, at.Addr()), nil
 }
