@@ -47,7 +47,7 @@ func (t legacyTool) name() string {
 // legacyPause is the shortest time between two looks at the rules, since every look starts a program, and the kernel
 // does not tell when they change. legacyTimeout bounds the program's run.
 const (
-	legacyPause   = 10 * time.Second
+	legacyPause   = 9 * time.Second
 	legacyTimeout = 5 * time.Second
 )
 
@@ -61,8 +61,12 @@ type legacy struct {
 // read returns the chains of the tables in use. On most hosts there is none, and then no program is started.
 func (l *legacy) read(ctx context.Context, namespace string) ([]ruleset.Chain, error) {
 	var used []legacyTool
+	tables := map[string][]string{} // by the file that lists them
 	for _, t := range legacyTools {
-		if inUse(namespace, t) {
+		if _, known := tables[t.names]; !known {
+			tables[t.names] = tablesInUse(namespace, t.names)
+		}
+		if slices.Contains(tables[t.names], t.name()) {
 			used = append(used, t)
 		}
 	}
@@ -85,14 +89,14 @@ func (l *legacy) read(ctx context.Context, namespace string) ([]ruleset.Chain, e
 	return l.chains, l.err
 }
 
-// inUse reports whether the namespace has the table.
-func inUse(namespace string, t legacyTool) (used bool) {
-	err := netns.Do(namespace, func() error {
-		names, err := os.ReadFile("/proc/thread-self/net/" + t.names)
-		used = slices.Contains(strings.Fields(string(names)), t.name())
+// tablesInUse returns the tables that a file in the namespace's /proc/net lists.
+func tablesInUse(namespace, file string) []string {
+	var names []byte
+	_ = netns.Do(namespace, func() (err error) { // the file exists only while the kernel module is loaded
+		names, err = os.ReadFile("/proc/thread-self/net/" + file)
 		return err
 	})
-	return err == nil && used
+	return strings.Fields(string(names))
 }
 
 // change applies a change in one transaction.

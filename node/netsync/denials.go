@@ -79,7 +79,7 @@ func (s *Syncer) LoggedDenials() []denials.Service { return s.denials.Services()
 func (s *Syncer) collectDenials(ctx context.Context) {
 	saved := time.Now()
 	for running := true; running; {
-		if running = wait.Sleep(ctx, collectInterval) == nil; running {
+		if running = wait.Tick(ctx, collectInterval) == nil; running {
 			s.denials.mu.Lock()
 			old := maps.Clone(s.denials.departed)
 			s.denials.mu.Unlock()

@@ -20,14 +20,19 @@ type FastPath interface {
 	// last call left, and leaves new links to Attach. After an error, frames take the way over the bridges, unless it
 	// wraps fastpath.ErrStuck.
 	Apply(ctx context.Context, d fastpath.Desired, full bool) (changes []string, err error)
+	// NeedsPreload reports whether Apply would spend long on loading the first programs. Preload does that without
+	// blocking the other methods.
+	NeedsPreload(d fastpath.Desired) bool
+	Preload(d fastpath.Desired)
 	// Attach puts programs at new links. Until then their frames take the way over the bridges.
 	Attach(ctx context.Context) error
 	// SetFrontends sets the backends for new connections to published ports. SetLease allows eBPF to set up such
 	// connections for a limited time.
 	SetFrontends(frontends []*fastpath.Frontend) error
 	SetLease(d time.Duration) error
-	// Intact is a cheap check for drift. If it returns false, call Apply with full.
-	Intact() bool
+	// Intact is a cheap check for drift. With host, it also reads the host's routes and settings, which costs more. If
+	// it returns false, call Apply with full.
+	Intact(host bool) bool
 	// Differences describes what Apply would change.
 	Differences(ctx context.Context, d fastpath.Desired) ([]string, error)
 	// Traffic returns what the programs have carried past the balancer of published ports.
@@ -89,8 +94,17 @@ func (s *Syncer) applyFastPath(ctx context.Context, out plan.Output) error {
 	if s.cfg.FastPath == nil {
 		return nil
 	}
-	full := s.thorough && !s.cfg.FastPath.Intact()
 	d := s.carried(out)
+	if s.cfg.FastPath.NeedsPreload(d) {
+		if hasTraffic(out) {
+			select {
+			case s.preloads <- d:
+			default: // requested already
+			}
+		}
+		return nil
+	}
+	full := s.thorough && !s.isFastPathIntact()
 	links := s.applied.overlay // nil if the last change failed
 	same := links != nil && s.applied.carriedLinks == links && d.SameHost(s.applied.carried)
 	if same && !full {
@@ -130,6 +144,19 @@ func (s *Syncer) applyFastPath(ctx context.Context, out plan.Output) error {
 	return nil
 }
 
+// hasTraffic reports whether the node has a task, a published port or the HTTP proxy. Until then it loads no program.
+func hasTraffic(out plan.Output) bool {
+	return len(out.Overlay.Sandboxes)+len(out.Firewalls[0].PortMappings) > 0 || out.Proxy != nil
+}
+
+func (s *Syncer) isFastPathIntact() bool {
+	host := s.suspects.has("") || time.Since(s.suspects.hostChecked) >= pollInterval
+	if host {
+		s.suspects.hostChecked = time.Now()
+	}
+	return s.cfg.FastPath.Intact(host)
+}
+
 // attachDelay is the time from a change until programs are put at new links. The kernel takes some 10 ms for each
 // program. Tasks that start do not wait for that, and one call serves many of them.
 const attachDelay = 250 * time.Millisecond
@@ -141,10 +168,15 @@ func (s *Syncer) attachSoon() {
 	}
 }
 
-// attachPrograms puts programs at new links until ctx ends. After an error the next step does that.
+// attachPrograms loads the first programs, and attaches programs to new links, until ctx ends. After an error the next
+// step does that.
 func (s *Syncer) attachPrograms(ctx context.Context) {
 	for {
 		select {
+		case d := <-s.preloads:
+			s.cfg.FastPath.Preload(d)
+			s.reapplyFastPath(ctx)
+			continue
 		case <-s.newLinks:
 		case <-ctx.Done():
 			return
@@ -152,17 +184,24 @@ func (s *Syncer) attachPrograms(ctx context.Context) {
 		if wait.Sleep(ctx, attachDelay) != nil {
 			return
 		}
-		if s.cfg.FastPath.Attach(ctx) != nil && s.lockSteps(ctx) == nil {
-			s.applied.carriedLinks, s.applied.inspectLinks = nil, true
-			s.stepping.Release(1)
-			s.loop.Trigger()
+		if s.cfg.FastPath.Attach(ctx) != nil {
+			s.reapplyFastPath(ctx)
 		}
+	}
+}
+
+// reapplyFastPath starts a step that attaches all programs.
+func (s *Syncer) reapplyFastPath(ctx context.Context) {
+	if s.lockSteps(ctx) == nil {
+		s.applied.carriedLinks, s.applied.inspectLinks = nil, true
+		s.stepping.Release(1)
+		s.loop.Trigger()
 	}
 }
 
 // fastPathDrift is Drift for the programs.
 func (s *Syncer) fastPathDrift(ctx context.Context, out plan.Output) []string {
-	if s.cfg.FastPath == nil {
+	if s.cfg.FastPath == nil || s.cfg.FastPath.NeedsPreload(s.carried(out)) {
 		return nil
 	}
 	differences, err := s.cfg.FastPath.Differences(ctx, s.carried(out))

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"shoal/node/plan"
@@ -19,10 +20,12 @@ import (
 type unreached []netip.Addr
 
 func (unreached) Apply(context.Context, fastpath.Desired, bool) ([]string, error) { return nil, nil }
+func (unreached) NeedsPreload(fastpath.Desired) bool                              { return false }
+func (unreached) Preload(fastpath.Desired)                                        {}
 func (unreached) Attach(context.Context) error                                    { return nil }
 func (unreached) Differences(context.Context, fastpath.Desired) ([]string, error) { return nil, nil }
 func (unreached) SetFrontends([]*fastpath.Frontend) error                         { return nil }
-func (unreached) Intact() bool                                                    { return true }
+func (unreached) Intact(bool) bool                                                { return true }
 func (unreached) SetLease(time.Duration) error                                    { return nil }
 func (unreached) Traffic() ([]fastpath.Traffic, error)                            { return nil, nil }
 func (unreached) SilentNodes() <-chan netip.Addr                                  { return nil }
@@ -99,4 +102,60 @@ func TestFastPathLooksAtRemadeLinks(t *testing.T) {
 	if step("a peer after an error"); !fast.full {
 		t.Error("the fast path did not look for links that were made after an error")
 	}
+}
+
+// slowLoader is a fast path whose first programs load until the test closes loaded.
+type slowLoader struct {
+	unreached
+	loading, loaded, applied chan struct{}
+}
+
+func isClosed(c chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
+
+func (l *slowLoader) NeedsPreload(fastpath.Desired) bool { return !isClosed(l.loaded) }
+
+func (l *slowLoader) Preload(fastpath.Desired) {
+	if !isClosed(l.loading) {
+		close(l.loading)
+	}
+	<-l.loaded
+}
+
+func (l *slowLoader) Apply(_ context.Context, _ fastpath.Desired, full bool) ([]string, error) {
+	if full && !isClosed(l.applied) {
+		close(l.applied)
+	}
+	return nil, nil
+}
+
+func TestProgramsLoadForTheFirstTaskWithoutDelayingIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBed(t)
+		fast := &slowLoader{loading: make(chan struct{}), loaded: make(chan struct{}), applied: make(chan struct{})}
+		b.cfg.FastPath = fast
+		go b.Run(t.Context())
+		time.Sleep(time.Minute)
+		if isClosed(fast.loading) {
+			t.Error("a node without tasks loads programs")
+		}
+		if _, err := b.Connect(t.Context(), aTask("t1", "10.0.1.3/24")); err != nil {
+			t.Error(err)
+		}
+		synctest.Wait()
+		if !isClosed(fast.loading) || isClosed(fast.applied) {
+			t.Errorf("with a task: loading %t, applied %t", isClosed(fast.loading), isClosed(fast.applied))
+		}
+		close(fast.loaded)
+		time.Sleep(time.Second)
+		if !isClosed(fast.applied) {
+			t.Error("the loaded programs were not attached")
+		}
+	})
 }

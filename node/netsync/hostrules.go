@@ -30,9 +30,9 @@ type HostRules interface {
 	Watch(ctx context.Context, changed func()) error
 }
 
-// hostRulesResync is how often the host's rules are read although no change was reported: the kernel does not report
-// those of iptables-legacy.
-const hostRulesResync = 10 * time.Second
+// hostRulesResync is the shortest time after which the host's rules are read although no change was reported, because
+// the kernel does not report changes of iptables-legacy. Every fifth full step then reads them.
+const hostRulesResync = 9 * time.Second
 
 // hostRules is what the syncer knows of the rules of other programs. Only the step uses the first four.
 type hostRules struct {

@@ -132,7 +132,7 @@ func (l *loop) Run(ctx context.Context) {
 		err := l.step(ctx)
 		ended := time.Now()
 		if !began.Before(resync) {
-			resync = ended.Add(l.cfg.Resync)
+			resync = wait.NextTick(ended, l.cfg.Resync)
 		}
 		if err != nil {
 			backoff = wait.Backoff{Min: backoffMin, Max: l.cfg.BackoffMax}.Next(backoff)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"shoal/dataplane/hostfirewall"
+	"shoal/internal/wait"
 	"shoal/node/plan"
 	"shoal/overlay/vxlan"
 )
@@ -25,8 +26,8 @@ func (s *Syncer) step(ctx context.Context) error {
 	}
 	defer s.stepping.Release(1)
 	view, revision := s.cfg.Source.View(), s.cfg.Source.Revision()
-	full := s.fullSync.IsZero() || time.Since(s.fullSync) >= max(s.cfg.Resync, s.throttle.driftPause())
 	began := time.Now()
+	full := s.isFullStepDue(began)
 	s.changed = false
 	if full {
 		s.findSuspects(time.Now())
@@ -40,7 +41,7 @@ func (s *Syncer) step(ctx context.Context) error {
 	portsErr := s.readHostPorts(ctx, full)
 	wired := s.Locals()
 	out := s.compile(view)
-	s.thorough = full && s.pace.due(time.Now(), entries(out), s.cfg.Resync)
+	s.thorough = full && s.pace.due(wait.NextTick(began, s.cfg.Resync), entries(out), s.cfg.Resync)
 
 	s.withdraw(ctx, out.Balancers)
 	leaveErr := s.leaveElections(ctx, out)
@@ -87,6 +88,11 @@ func (s *Syncer) step(ctx context.Context) error {
 		s.reportConditions(err)
 	}
 	return err
+}
+
+func (s *Syncer) isFullStepDue(now time.Time) bool {
+	return s.fullSync.IsZero() ||
+		!now.Before(wait.NextTick(s.fullSync, s.cfg.Resync)) && now.Sub(s.fullSync) >= s.throttle.driftPause()
 }
 
 // readHostLinks updates what the plan needs to know of the host's links. What cannot be found out keeps its last value.

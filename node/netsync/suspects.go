@@ -23,6 +23,9 @@ const (
 	// compares the host's namespace, the namespaces of all networks, and the next sweepTasks task namespaces.
 	sweepInterval = 5 * time.Minute
 	sweepTasks    = 32
+	// pollInterval is the shortest time between two reads of the settings that the kernel does not announce, while
+	// their namespace is otherwise unchanged. These are most sysctls, and the expiry of a learned path MTU.
+	pollInterval = 29 * time.Second
 )
 
 // suspects selects the namespaces that a full step compares with the kernel, so that an idle node does not read every
@@ -38,6 +41,8 @@ type suspects struct {
 	swept                  time.Time
 	nextTask, nextBalancer int
 	failing                bool // the monitor's last call failed
+	// hostChecked is when the host's settings were last compared with their copies in the eBPF programs.
+	hostChecked time.Time
 }
 
 func (u *suspects) has(namespace string) bool { return u.all || u.namespaces[namespace] }

@@ -190,7 +190,7 @@ type damagedFastPath struct {
 	damaged bool
 }
 
-func (d *damagedFastPath) Intact() bool { return !d.damaged }
+func (d *damagedFastPath) Intact(bool) bool { return !d.damaged }
 
 func (d *damagedFastPath) Apply(_ context.Context, _ fastpath.Desired, full bool) (changes []string, _ error) {
 	if full && d.damaged {

@@ -13,10 +13,12 @@
 // The loop also looks for changes by other processes (drift):
 //
 //   - For links, routes and nftables, it compares only the namespaces that sent a netlink notification.
-//   - It reads the sysctls of the host and of networks. It compares IPVS and WireGuard completely, because they send no
-//     notifications.
+//   - It reads the sysctls of the host and of networks every 30 seconds, and after any notification. The kernel
+//     announces changes to forwarding and rp_filter.
+//   - It compares IPVS and WireGuard completely, because they send no notifications.
 //   - It samples the eBPF programs and maps, because comparing one task's maps takes about 5 ms with 1,000 services. A
-//     difference starts a complete comparison.
+//     difference starts a complete comparison. It checks their pins, and the routes and conntrack timeouts that they
+//     copy, every 30 seconds and after a notification from the host's namespace.
 //   - Every five minutes, it compares the host, all networks and the next 32 tasks.
 //
 // In an overloaded cluster of more than ten nodes, a node whose own updates are slow collects changes for up to a
@@ -231,6 +233,8 @@ type Syncer struct {
 	nodeFailed chan struct{}
 	// newLinks gets a value when programs may have to be put at new links.
 	newLinks chan struct{}
+	// preloads gets the state for which the first eBPF programs must be loaded.
+	preloads chan fastpath.Desired
 }
 
 // local is a task of this node that has a network namespace.
@@ -255,7 +259,8 @@ func New(cfg Config) (*Syncer, error) {
 		cfg.Resync = 2 * time.Second
 	}
 	if cfg.Namespaces == nil {
-		cfg.Namespaces, cfg.Monitor, cfg.PortHolder = kernelNamespaces{}, &nsmonitor.Monitor{}, &porthold.Set{}
+		cfg.Namespaces, cfg.PortHolder = kernelNamespaces{}, &porthold.Set{}
+		cfg.Monitor = &nsmonitor.Monitor{SysctlInterval: pollInterval, Underlays: []string{""}}
 		cfg.DeleteUnanswered, cfg.DeleteFlows = netfilter.DeleteUnanswered, netfilter.DeleteFlows
 	}
 	if cfg.Encryption == nil {
@@ -273,7 +278,7 @@ func New(cfg Config) (*Syncer, error) {
 	}
 	s := &Syncer{cfg: cfg, addresses: a, locals: map[string]*local{}, stepping: semaphore.NewWeighted(1),
 		applied: newAppliedState(), failing: map[string]int{}, newLinks: make(chan struct{}, 1),
-		nodeFailed:  make(chan struct{}, 1),
+		nodeFailed: make(chan struct{}, 1), preloads: make(chan fastpath.Desired, 1),
 		selfManaged: map[string]bool{}, suspects: suspects{all: cfg.Monitor == nil, namespaces: map[string]bool{}}}
 	s.lan.created = map[vxlan.LinkID]int64{}
 	s.denials.departed = map[overlayAddr]*endpoint.Record{}

@@ -9,8 +9,6 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-
-	"shoal/overlay/bpffs"
 )
 
 // Frontend is a published port in one address family, with the backends for its new connections. Frontends are shared
@@ -106,7 +104,7 @@ func (dp *Datapath) SetFrontends(frontends []*Frontend) error {
 	defer dp.mu.Unlock()
 	before := dp.frontends
 	dp.frontends = limitFrontends(frontends)
-	if dp.maps == nil && !bpffs.Mounted(dp.cfg.Dir) { // Apply writes the frontends if the node needs programs
+	if dp.hasNoPrograms() { // Apply writes the frontends if the node needs programs
 		return nil
 	}
 	if err := dp.open(); err != nil {

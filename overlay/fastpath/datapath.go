@@ -58,13 +58,9 @@ type Datapath struct {
 	cfg         Config
 	silentNodes chan netip.Addr
 
-	mu           sync.Mutex
-	spec         *ebpf.CollectionSpec
-	maps         *bpfMaps        // nil until the programs are first needed
-	silence      *ringbuf.Reader // open while maps is
-	tcx          bool            // programs are attached with tcx instead of tc filters
-	hasConntrack bool            // the kernel has the conntrack kfuncs
-	programs     map[programConfig]*ebpf.Program
+	mu sync.Mutex
+	loaded
+	preload      preloadState
 	attached     map[string]attachedProgram // by pin name
 	ownsPrograms bool                       // this process has replaced all programs of the previous process
 
@@ -83,10 +79,20 @@ type Datapath struct {
 	frontendsSynced bool        // the maps contain frontends
 }
 
+// loaded contains the maps and programs that the process has loaded.
+type loaded struct {
+	spec         *ebpf.CollectionSpec
+	maps         *bpfMaps        // nil until the programs are first needed
+	silence      *ringbuf.Reader // open while maps is
+	tcx          bool            // programs are attached with tcx instead of tc filters
+	hasConntrack bool            // the kernel has the conntrack kfuncs
+	programs     map[programConfig]*ebpf.Program
+}
+
 // New returns a Datapath. It does not access the kernel.
 func New(cfg Config) *Datapath {
-	return &Datapath{cfg: cfg, programs: map[programConfig]*ebpf.Program{}, attached: map[string]attachedProgram{},
-		silentNodes: make(chan netip.Addr, silentNodesQueued)}
+	return &Datapath{cfg: cfg, loaded: loaded{programs: map[programConfig]*ebpf.Program{}},
+		attached: map[string]attachedProgram{}, silentNodes: make(chan netip.Addr, silentNodesQueued)}
 }
 
 // layout names the directory that contains the pins. It must change whenever the format or meaning of a map changes.
@@ -204,7 +210,7 @@ func (dp *Datapath) Differences(ctx context.Context, d Desired) ([]string, error
 // plan reads the link indexes and host settings, and computes the wanted map entries and hooks. It leaves dp.maps nil
 // if the node needs no programs and has no pins.
 func (dp *Datapath) plan(d Desired, full bool) (want tables, hooks []hook, err error) {
-	if !needsPrograms(d) && !bpffs.Mounted(dp.cfg.Dir) {
+	if dp.hasNoPrograms() && (!needsPrograms(d) || dp.preload == preloadRunning) {
 		return want, nil, nil
 	}
 	if err := dp.open(); err != nil {

@@ -210,7 +210,7 @@ func (h *host) apply() []string {
 	if h.must(err); len(again) > 0 {
 		h.Errorf("applied again: %q", again)
 	}
-	if !h.fast.Intact() {
+	if !h.fast.Intact(true) {
 		h.Error("Intact reports a difference immediately after Apply")
 	}
 	return changes
@@ -422,7 +422,7 @@ func testHeals(t *testing.T, noTCX bool) {
 		},
 	} {
 		damage()
-		if h[0].fast.Intact() {
+		if h[0].fast.Intact(true) {
 			t.Errorf("Intact does not notice that %s is gone", what)
 		}
 		if len(h[0].apply()) == 0 {
@@ -493,7 +493,7 @@ func testRoutes(t *testing.T, noTCX bool) {
 	}
 	h[0].run(h[0].space, "ip link set wire down")
 	h[0].meets(h[0].task(1), at) // eBPF caches a next hop for a second
-	if h[0].fast.Intact() {
+	if h[0].fast.Intact(true) {
 		t.Error("Intact does not notice the new route")
 	}
 }

@@ -12,18 +12,20 @@ const sampledTasks = 8
 
 // Intact reports whether the kernel still seems to match the last Apply. If it does not, call Apply with full.
 //
-// The kernel announces no changes to eBPF objects, IPsec policies or learned path MTUs. Intact checks them at a cost
-// that does not depend on the number of tasks. It checks the programs of the host and of each network, because traffic
-// is lost without them. Of the tasks' programs and of each map's entries it checks a random sample. It therefore finds
-// an emptied map immediately, but may need many calls to find a single changed entry.
-func (dp *Datapath) Intact() bool {
+// The kernel announces no changes to eBPF objects. Intact checks them at a cost that does not depend on the number of
+// tasks. It checks the programs of the host and of each network, because traffic is lost without them. Of the tasks'
+// programs and of each map's entries it checks a random sample. It therefore finds an emptied map immediately, but may
+// need many calls to find a single changed entry.
+//
+// With host, it also checks the pins of the maps, IPsec policies, conntrack timeouts, and the route to each node.
+func (dp *Datapath) Intact(host bool) bool {
 	dp.mu.Lock()
 	defer dp.mu.Unlock()
 	if dp.maps == nil {
 		return true
 	}
 	stopped := dp.written.fdb == nil
-	return !stopped && dp.programsIntact() && dp.mapsIntact() && dp.hostUnchanged()
+	return !stopped && dp.programsIntact() && dp.mapsIntact() && (!host || dp.mapsPinned() && dp.hostUnchanged())
 }
 
 func (dp *Datapath) programsIntact() bool {
@@ -46,12 +48,16 @@ func (dp *Datapath) programsIntact() bool {
 	return true
 }
 
-func (dp *Datapath) mapsIntact() bool {
+func (dp *Datapath) mapsPinned() bool {
 	for name := range dp.maps.byName() {
 		if !exists(filepath.Join(dp.dir(), name)) {
 			return false
 		}
 	}
+	return true
+}
+
+func (dp *Datapath) mapsIntact() bool {
 	m, t := dp.maps, dp.written
 	return t.fdb.hasSample(m.Ways) && t.sources.hasSample(m.Sources) && t.hosts.hasSample(m.Hosts) &&
 		t.neighbors.hasSample(m.Neighbors) && t.addresses.hasSample(m.Addresses) && t.ports.hasSample(m.Ports) &&

@@ -1,6 +1,7 @@
 // Package nsmonitor reports the network namespaces whose configuration may have changed. It subscribes to the kernel's
-// notifications for links, addresses, routes, routing rules, neighbors, traffic control filters and nftables. The
-// kernel sends no notifications for sysctls, so the package reads the sysctls that the caller lists.
+// notifications for links, addresses, routes, routing rules, neighbors, traffic control filters and nftables. On
+// request, it also notices IPsec policies and learned path MTUs. The kernel sends no notifications for most
+// sysctls, so the package reads the sysctls that the caller lists.
 //
 // Notifications wait in their sockets until the caller asks for them. An unchanged namespace therefore costs no system
 // call, and the package needs no goroutine.
@@ -13,6 +14,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -22,6 +24,11 @@ import (
 // Monitor watches a set of namespaces. The empty path is the process's own namespace. The zero value watches no
 // namespace and is ready to use. The methods are safe for concurrent use.
 type Monitor struct {
+	// SysctlInterval is the shortest time between two reads of a namespace's sysctls, unless it has another change.
+	SysctlInterval time.Duration
+	// Underlays lists the namespaces in which IPsec policies and learned path MTUs are watched too.
+	Underlays []string
+
 	mu      sync.Mutex
 	epoll   int // valid while watches is not nil
 	watches map[string]*watch
@@ -72,9 +79,12 @@ func (m *Monitor) check(path string, sysctls []string) (changed bool, err error)
 			return true, err
 		}
 	}
+	if !w.notified && time.Since(w.readAt) < m.SysctlInterval {
+		return false, nil
+	}
 	values, err := w.files.Read(sysctls, func(f func() error) error { return netns.Do(path, f) })
 	changed = w.notified || !slices.Equal(values, w.sysctls)
-	w.notified, w.sysctls = false, values
+	w.notified, w.sysctls, w.readAt = false, values, time.Now()
 	return changed, err
 }
 
@@ -89,7 +99,7 @@ func (m *Monitor) receive() error {
 		for _, w := range m.watches {
 			w.notified = true
 		}
-		return fmt.Errorf("poll the netlink sockets: %w", err)
+		return fmt.Errorf("poll the sockets: %w", err)
 	}
 	for _, event := range events[:ready] {
 		m.sockets[event.Fd].receive(int(event.Fd))
@@ -105,16 +115,16 @@ func (m *Monitor) add(path string) (*watch, error) {
 		}
 		m.epoll, m.watches, m.sockets = epoll, map[string]*watch{}, map[int32]*watch{}
 	}
-	w, err := openWatch(path)
+	w, err := openWatch(path, slices.Contains(m.Underlays, path))
 	if err != nil {
 		return nil, err
 	}
 	m.watches[path] = w
-	for _, fd := range w.sockets() {
+	for fd := range w.sockets {
 		m.sockets[int32(fd)] = w
 		event := unix.EpollEvent{Events: unix.EPOLLIN, Fd: int32(fd)}
 		if err := unix.EpollCtl(m.epoll, unix.EPOLL_CTL_ADD, fd, &event); err != nil {
-			return nil, fmt.Errorf("add a netlink socket to the epoll instance: %w", err)
+			return nil, fmt.Errorf("add a socket to the epoll instance: %w", err)
 		}
 	}
 	return w, nil
@@ -125,7 +135,7 @@ func (m *Monitor) remove(path string) {
 	if w == nil {
 		return
 	}
-	for _, fd := range w.sockets() {
+	for fd := range w.sockets {
 		// Closing is not enough: a child process has a copy of the socket until it calls exec. The call fails only
 		// for a socket that was never added.
 		_ = unix.EpollCtl(m.epoll, unix.EPOLL_CTL_DEL, fd, nil)

@@ -225,3 +225,61 @@ func TestLabIgnoresFloatingAddressRenewals(t *testing.T) {
 		t.Error("an address with the lifetime of a DHCP lease is ignored")
 	}
 }
+
+func TestLabReportsUrgentChangesBetweenReadsOfSysctls(t *testing.T) {
+	host, router := newNamespace(t), newNamespace(t)
+	run(t, host, `ip link add eth0 type veth peer name eth0 netns `+router+`
+		ip addr add 10.1.0.1/24 dev eth0; ip addr add fd00:1::1/64 dev eth0 nodad
+		ip link set eth0 addrgenmode none; ip link set eth0 up`)
+	run(t, router, `echo 1 >/proc/sys/net/ipv4/ip_forward; echo 1 >/proc/sys/net/ipv6/conf/all/forwarding
+		echo 0 >/proc/sys/net/ipv6/conf/eth0/accept_dad
+		ip addr add 10.1.0.2/24 dev eth0; ip addr add fd00:1::2/64 dev eth0 nodad; ip link set eth0 up
+		ip link add narrow mtu 1300 type veth peer name end; ip link set narrow up; ip link set end up
+		ip route add 10.2.0.0/24 dev narrow; ip route add fd00:2::/64 dev narrow`)
+	run(t, host, "ip route add default via 10.1.0.2; ip route add fd00:2::/64 via fd00:1::2")
+	send := func(to string) {
+		t.Helper()
+		conn, err := netns.Dial(t.Context(), host, "udp", to)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		if _, err := conn.Write(make([]byte, 1400)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	m := nsmonitor.Monitor{SysctlInterval: time.Hour, Underlays: []string{host}}
+	defer m.Close()
+	watched := map[string][]string{host: {"net/ipv4/ip_default_ttl"}}
+	for name, change := range map[string]func(){
+		"forwarding":    func() { run(t, host, "echo 1 >/proc/sys/net/ipv4/conf/lo/forwarding") },
+		"IPsec policy":  func() { run(t, host, "ip xfrm policy add dst 10.9.0.0/24 dir out action block") },
+		"IPv4 path MTU": func() { send("10.2.0.1:9") },
+		"IPv6 path MTU": func() { send("[fd00:2::1]:9") },
+	} {
+		awaitQuiet(t, &m, watched)
+		change()
+		for deadline := time.Now().Add(10 * time.Second); len(changed(t, &m, watched)) == 0; {
+			if time.Now().After(deadline) {
+				t.Fatalf("%s: not reported", name)
+			}
+			time.Sleep(time.Millisecond)
+		}
+	}
+}
+
+func TestLabReadsSysctlsOnlyOncePerInterval(t *testing.T) {
+	path := newNamespace(t)
+	m := nsmonitor.Monitor{SysctlInterval: time.Hour}
+	defer m.Close()
+	watched := map[string][]string{path: {"net/ipv4/ip_default_ttl"}}
+	awaitQuiet(t, &m, watched)
+	run(t, path, "echo 7 >/proc/sys/net/ipv4/ip_default_ttl")
+	if got := changed(t, &m, watched); len(got) > 0 {
+		t.Errorf("reported %q before the interval has passed", got)
+	}
+	m.SysctlInterval = 0
+	if got := changed(t, &m, watched); len(got) != 1 {
+		t.Errorf("reported %q after the interval", got)
+	}
+}

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"math"
 	"net/netip"
+	"time"
 	"unsafe"
 
 	"github.com/mdlayher/netlink"
@@ -18,34 +19,32 @@ import (
 
 // watch is the subscription to one namespace.
 type watch struct {
-	path            string
-	id              netns.ID
-	route, nftables int      // netlink sockets, or -1
-	notified        bool     // a notification has arrived since the last check
-	sysctls         []string // the values at the last check
-	files           netns.Sysctls
+	path     string
+	id       netns.ID
+	sockets  map[int]source // by file descriptor
+	notified bool           // a notification has arrived since the last check
+	sysctls  []string       // the values that were read last
+	readAt   time.Time
+	files    netns.Sysctls
 }
 
-// routeGroups are the multicast groups of rtnetlink(7) that announce configuration changes. The group for neighbors
-// also announces changes to the forwarding databases of bridges and VXLAN devices.
-var routeGroups = []int{
-	unix.RTNLGRP_LINK, unix.RTNLGRP_NEIGH, unix.RTNLGRP_TC,
-	unix.RTNLGRP_IPV4_IFADDR, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV4_RULE,
-	unix.RTNLGRP_IPV6_IFADDR, unix.RTNLGRP_IPV6_ROUTE, unix.RTNLGRP_IPV6_RULE,
-}
-
-func openWatch(path string) (*watch, error) {
+func openWatch(path string, isUnderlay bool) (*watch, error) {
 	id, exists := netns.Identify(path)
 	if path != "" && !exists {
 		return nil, fs.ErrNotExist
 	}
-	w := &watch{path: path, id: id, route: -1, nftables: -1, notified: true}
-	err := netns.Do(path, func() (err error) {
-		if w.route, err = subscribe(unix.NETLINK_ROUTE, routeGroups...); err != nil {
-			return fmt.Errorf("subscribe to rtnetlink: %w", err)
-		}
-		if w.nftables, err = subscribe(unix.NETLINK_NETFILTER, unix.NFNLGRP_NFTABLES); err != nil {
-			return fmt.Errorf("subscribe to nftables: %w", err)
+	w := &watch{path: path, id: id, sockets: map[int]source{}, notified: true}
+	err := netns.Do(path, func() error {
+		for _, s := range sources {
+			if s.underlayOnly && !isUnderlay {
+				continue
+			}
+			switch fd, err := s.open(); {
+			case err == nil:
+				w.sockets[fd] = s
+			case !s.underlayOnly || !isUnsupported(err):
+				return fmt.Errorf("subscribe to %s: %w", s.name, err)
+			}
 		}
 		return nil
 	})
@@ -56,30 +55,10 @@ func openWatch(path string) (*watch, error) {
 	return w, nil
 }
 
-// subscribe returns a non-blocking netlink socket that is a member of the groups, or -1 with an error.
-func subscribe(protocol int, groups ...int) (int, error) {
-	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, protocol)
-	if err != nil {
-		return -1, err
-	}
-	address := unix.SockaddrNetlink{Family: unix.AF_NETLINK}
-	for _, group := range groups {
-		address.Groups |= 1 << (group - 1)
-	}
-	if err := unix.Bind(fd, &address); err != nil {
-		return -1, errors.Join(err, unix.Close(fd))
-	}
-	return fd, nil
-}
-
-func (w *watch) sockets() [2]int { return [2]int{w.route, w.nftables} }
-
 func (w *watch) close() {
 	w.files.Close()
-	for _, fd := range w.sockets() {
-		if fd >= 0 {
-			_ = unix.Close(fd) // Linux releases the descriptor even after an error
-		}
+	for fd := range w.sockets {
+		_ = unix.Close(fd) // Linux releases the descriptor even after an error
 	}
 }
 
@@ -105,7 +84,7 @@ func (w *watch) receive(fd int) {
 			return
 		}
 		// The usual error is ENOBUFS, which means that the socket was full and the kernel dropped notifications.
-		if err != nil || fd != w.route || !isLearnedNeighbor(head[:n]) && !isFloatingRenewal(head[:n]) {
+		if isChange := w.sockets[fd].isChange; err != nil || isChange == nil || isChange(head[:n]) {
 			w.notified = true
 		}
 	}

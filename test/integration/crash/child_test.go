@@ -23,6 +23,7 @@ import (
 	"shoal/dataplane/nft"
 	"shoal/dataplane/socklb"
 	"shoal/dns/zone"
+	"shoal/internal/wait"
 	"shoal/node/netsync"
 	"shoal/node/plan"
 	"shoal/node/resolver"
@@ -124,6 +125,14 @@ func child(phase, dir string) error {
 		}
 	}
 	if err := settle(ctx, f); err != nil || cfg.FastPath == nil {
+		return err
+	}
+	for cfg.FastPath.NeedsPreload(fastpath.Desired{Desired: f.Desired().Overlay}) && len(w.tasks) > 0 {
+		if err := wait.Sleep(ctx, 5*time.Millisecond); err != nil {
+			return err
+		}
+	}
+	if err := f.Sync(ctx); err != nil {
 		return err
 	}
 	return cfg.FastPath.Attach(ctx) // the syncer does it a moment later
