@@ -15,6 +15,7 @@ import (
 	"shoal/control/raftstore"
 	"shoal/internal/durable"
 	"shoal/internal/wait"
+	"shoal/overlay/nsmonitor"
 )
 
 // damagedRaft is the directory in which a manager keeps its damaged log for inspection until it is demoted. Only a
@@ -88,7 +89,10 @@ func needsUser(err error) bool {
 // ends.
 func (n *Node) Supervise(ctx context.Context) {
 	attempted := time.Now()
-	for wait.Sleep(ctx, superviseInterval) == nil {
+	var host nsmonitor.Monitor
+	defer host.Close()
+	var settled *member // its addresses were present at the last check
+	for wait.Tick(ctx, superviseInterval) == nil {
 		n.mu.Lock()
 		m, excluded := n.member, n.excluded
 		n.mu.Unlock()
@@ -98,7 +102,14 @@ func (n *Node) Supervise(ctx context.Context) {
 		case n.expelled.Load() != nil:
 			due = !IsExpelled(excluded)
 		case m != nil:
-			due = n.hasMoved(m)
+			// After an error, the namespace counts as changed.
+			if changed, _ := host.Changed(map[string][]string{"": nil}); len(changed) == 0 && m == settled {
+				break
+			}
+			settled = nil
+			if due = n.hasMoved(m); !due && n.hasAddresses() {
+				settled = m
+			}
 		case errors.As(excluded, &missing):
 			_, err := currentAddrs(missing.state)
 			due = err == nil
@@ -131,6 +142,13 @@ func (n *Node) hasMoved(m *member) bool {
 		m.reportSoon()
 	}
 	return err == nil && !current.sameAddrs(&state)
+}
+
+// hasAddresses reports whether the last call of hasMoved has succeeded.
+func (n *Node) hasAddresses() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.addrErr == nil
 }
 
 // lostAddress returns nil unless hasMoved has found an address of the running member to be missing.

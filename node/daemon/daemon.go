@@ -122,6 +122,7 @@ type Daemon struct {
 	cfg          Config
 	host         Host
 	capabilities *capabilities
+	extensions   extensions
 	// containers are all but those of plugins. standalone manages those outside services.
 	containers *agent.Containers
 	standalone *containers.Store
@@ -240,7 +241,7 @@ func openHost(ctx context.Context, cfg Config) (host Host, done func(), err erro
 			FrameFilter: hostfirewall.ProbePorts(ctx),
 			Encryption:  rtnl.ProbeWireGuard(ctx),
 		},
-		Devices: rt.Devices, DevicePaths: new(runtime.DeviceInventory).Paths,
+		Devices: rt.Devices, DevicePaths: (&runtime.DeviceInventory{Dir: "/dev"}).Paths,
 	}
 	if fast != nil {
 		host.FastPath, host.Unsupported.Untracked = fast, hostfirewall.ProbeUntracked(ctx)

@@ -41,14 +41,11 @@ func (d *Daemon) Describe() api.NodeReport {
 			Engine: swarm.EngineDescription{
 				EngineVersion: d.cfg.Version,
 				Labels:        d.engineLabels(own.Labels),
-				Plugins:       d.plugins(),
+				Plugins:       builtinPlugins(),
 			},
 		},
 	}
-	d.clusterVolumes.Describe(&r.Description)
-	if d.host.Devices != nil {
-		r.Description = api.WithDevices(r.Description, d.host.Devices())
-	}
+	r.Description = d.describeExtensions(r.Description)
 	r.VolumeResults = d.clusterVolumes.Results()
 	// The results come first: a report that completes a move must also list the moved volume.
 	r.VolumeMoveResults = d.mover.Load().Results()
@@ -91,20 +88,18 @@ func (d *Daemon) selfAsNode() *api.Node {
 // schemaDigest lets netctl install compare a package with this build.
 var schemaDigest = sync.OnceValue(func() string { return schema.Current().Digest(api.ProtocolVersion) })
 
-// plugins returns what this node can use, for the scheduler and docker node inspect.
-func (d *Daemon) plugins() []swarm.PluginDescription {
+// builtinPlugins returns what every node can use, for the scheduler and docker node inspect.
+func builtinPlugins() []swarm.PluginDescription {
 	list := []swarm.PluginDescription{{Type: "Network", Name: "overlay"}, {Type: schema.Plugin, Name: schemaDigest()}}
 	for _, name := range logopts.Drivers() {
 		list = append(list, swarm.PluginDescription{Type: "Log", Name: name})
-	}
-	for _, name := range d.volumes.ReadyDrivers() {
-		list = append(list, swarm.PluginDescription{Type: "Volume", Name: name})
 	}
 	return list
 }
 
 // requestReport has the node describe itself to the managers soon.
 func (d *Daemon) requestReport() {
+	d.extensions.outdated.Store(true)
 	if a := d.agent(); a != nil {
 		a.RequestReport()
 	}

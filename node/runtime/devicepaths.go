@@ -17,29 +17,44 @@ const (
 	// are omitted from the largest groups, such as /dev/disk.
 	maxInventoryPaths = 1000
 	maxInventoryBytes = 32 << 10
-	// inventoryLifetime saves a scan for each report while many tasks change.
-	inventoryLifetime = 2 * time.Second
+	// inventoryLifetime bounds the age of a scan, because inotify reports neither mounts nor the targets of links.
+	inventoryLifetime = time.Minute
+	// unwatchedLifetime applies instead if inotify has failed, for example at the limit of its instances.
+	unwatchedLifetime = 2 * time.Second
 )
 
-// DeviceInventory lists the devices that a node offers to services by path. The zero value is ready to use.
+// DeviceInventory lists the devices that a node offers to services by path.
 type DeviceInventory struct {
+	// Dir is the directory of the devices.
+	Dir string
+
 	scanMu  sync.Mutex
 	scanned time.Time
 	paths   []string
+	watch   dirWatch
 }
 
-// Paths returns the devices below /dev. The caller must not modify the result.
+// Paths returns the devices below Dir. The caller must not modify the result.
 func (i *DeviceInventory) Paths() []string {
 	i.scanMu.Lock()
 	defer i.scanMu.Unlock()
-	if time.Since(i.scanned) > inventoryLifetime {
-		i.paths, i.scanned = limitInventory(FindDevices("/dev", labels.IsDevicePath)), time.Now()
+	changed, known := i.watch.changed()
+	if age := time.Since(i.scanned); changed || age > inventoryLifetime || !known && age > unwatchedLifetime {
+		i.watch.reset()
+		include := func(path string) bool { return labels.IsDevicePath("/dev" + strings.TrimPrefix(path, i.Dir)) }
+		i.paths, i.scanned = limitInventory(findDevices(i.Dir, include, i.watch.add)), time.Now()
 	}
 	return i.paths
 }
 
 // FindDevices returns the devices and the links to devices below dir. It skips the paths that include rejects.
-func FindDevices(dir string, include func(path string) bool) (paths []string) {
+func FindDevices(dir string, include func(path string) bool) []string {
+	return findDevices(dir, include, func(string) {})
+}
+
+// findDevices calls beforeRead for each directory.
+func findDevices(dir string, include func(path string) bool, beforeRead func(dir string)) (paths []string) {
+	beforeRead(dir)
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return nil // the directory disappears when its last device is unplugged
@@ -48,7 +63,7 @@ func FindDevices(dir string, include func(path string) bool) (paths []string) {
 		switch path := filepath.Join(dir, entry.Name()); {
 		case !include(path):
 		case entry.IsDir():
-			paths = append(paths, FindDevices(path, include)...)
+			paths = append(paths, findDevices(path, include, beforeRead)...)
 		default:
 			if info, err := os.Stat(path); err == nil && info.Mode()&os.ModeDevice != 0 {
 				paths = append(paths, path)

@@ -388,16 +388,17 @@ func (s *Store) VolumesOf(driver string) (volumes []Volume) {
 func byName(a, b Volume) int { return cmp.Compare(a.Name, b.Name) }
 
 // ReadyDrivers returns the names of the volume drivers that have answered, sorted. It does not wait: a plugin that has
-// just come is asked meanwhile.
-func (s *Store) ReadyDrivers() []string {
-	names := []string{api.LocalVolumeDriver}
+// just come is asked meanwhile. hasPlugins reports whether any plugin has registered.
+func (s *Store) ReadyDrivers() (names []string, hasPlugins bool) {
+	names = []string{api.LocalVolumeDriver}
 	for _, p := range s.plugins.all() {
+		hasPlugins = true
 		if p.ready() {
 			names = append(names, p.name)
 		}
 	}
 	slices.Sort(names)
-	return names
+	return names, hasPlugins
 }
 
 // prefix adds Docker's prefix to the error of an operation. It keeps the error's kind.
