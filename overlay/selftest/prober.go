@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"shoal/internal/wait"
 	"shoal/overlay/netns"
 )
 
@@ -67,10 +68,11 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// roundInterval is the time between two rounds. The other intervals are the times until a path is tested again: after
-// a good result, after the first bad one, and after further bad ones.
+// roundInterval is the time between two rounds, and idleInterval replaces it while no test is due. The other intervals
+// are the times until a path is tested again: after a good result, after the first bad one, and after further bad ones.
 const (
 	roundInterval     = time.Second
+	idleInterval      = 2 * time.Second
 	retestGood        = 10 * time.Minute
 	retestUnconfirmed = time.Second
 	retestBad         = 10 * time.Second
@@ -152,8 +154,6 @@ func (p *Prober) Status() []PathStatus {
 // Run tests the paths and answers other nodes' tests until ctx ends.
 func (p *Prober) Run(ctx context.Context) {
 	defer p.close()
-	ticker := time.NewTicker(roundInterval)
-	defer ticker.Stop()
 	var asked []chan<- error
 	for {
 		err := p.round(ctx)
@@ -164,7 +164,7 @@ func (p *Prober) Run(ctx context.Context) {
 			asked = nil
 		}
 		select {
-		case <-ticker.C:
+		case <-time.After(wait.UntilTick(p.interval(err))):
 		case <-p.again:
 			p.mu.Lock()
 			asked, p.waiting = append(asked, p.waiting...), nil
@@ -174,6 +174,19 @@ func (p *Prober) Run(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// interval returns the period of the rounds, after a round that has returned err.
+func (p *Prober) interval(err error) time.Duration {
+	for _, w := range p.ways {
+		if time.Until(w.due) < idleInterval {
+			return roundInterval
+		}
+	}
+	if err != nil || p.listener == nil {
+		return roundInterval
+	}
+	return idleInterval
 }
 
 // hasUnconfirmed reports whether some path had exactly one bad result, which the next test must confirm.
