@@ -7,8 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
-	"strings"
 	"time"
 
 	"shoal/internal/wait"
@@ -17,7 +15,14 @@ import (
 // CPUTime returns the CPU time of the processes so far. It includes the packets that the kernel processes in their
 // context, but not the work that it defers to kernel threads.
 func CPUTime(pids []int) (time.Duration, error) {
-	var sum time.Duration
+	ns, err := sumSchedstat(pids, 0)
+	return time.Duration(ns), err
+}
+
+// Wakeups returns how often the threads of the processes have been given a CPU so far.
+func Wakeups(pids []int) (int64, error) { return sumSchedstat(pids, 2) }
+
+func sumSchedstat(pids []int, column int) (sum int64, _ error) {
 	for _, pid := range pids {
 		threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid))
 		if err != nil || len(threads) == 0 {
@@ -28,12 +33,11 @@ func CPUTime(pids []int) (time.Duration, error) {
 			if err != nil {
 				continue // a thread that has ended
 			}
-			first, _, _ := strings.Cut(string(raw), " ")
-			ns, err := strconv.ParseInt(first, 10, 64)
-			if err != nil {
+			var fields [3]int64
+			if _, err := fmt.Sscan(string(raw), &fields[0], &fields[1], &fields[2]); err != nil {
 				return 0, fmt.Errorf("read %s: %w", path, err)
 			}
-			sum += time.Duration(ns)
+			sum += fields[column]
 		}
 	}
 	return sum, nil

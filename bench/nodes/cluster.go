@@ -82,22 +82,30 @@ func (c *cluster) elections() (n int, err error) {
 	return max(n-1, 0), err
 }
 
-// workerUsage returns the CPU time of the average worker daemon so far, and the bytes that its host has sent.
-func (c *cluster) workerUsage() (cpu time.Duration, sent int, err error) {
+// usage contains totals for the daemons of all workers, and the bytes that their hosts have sent.
+type usage struct {
+	cpu     time.Duration
+	wakeups int64
+	sent    int
+}
+
+func (c *cluster) workerUsage() (u usage, _ error) {
 	const sentColumn = 8
 	workers := c.pids[lab.Managers:]
 	for _, pid := range workers {
 		table, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/dev", pid))
 		_, row, found := strings.Cut(string(table), " eth0:")
 		if !found {
-			return 0, 0, errors.Join(fmt.Errorf("process %d has no interface eth0", pid), err)
+			return u, errors.Join(fmt.Errorf("process %d has no interface eth0", pid), err)
 		}
 		n, err := strconv.Atoi(strings.Fields(row)[sentColumn])
 		if err != nil {
-			return 0, 0, err
+			return u, err
 		}
-		sent += n
+		u.sent += n
 	}
-	cpu, err = harness.CPUTime(workers)
-	return cpu / time.Duration(len(workers)), sent / len(workers), err
+	var cpuErr, wakeupsErr error
+	u.cpu, cpuErr = harness.CPUTime(workers)
+	u.wakeups, wakeupsErr = harness.Wakeups(workers)
+	return u, errors.Join(cpuErr, wakeupsErr)
 }

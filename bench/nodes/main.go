@@ -22,7 +22,8 @@ func main() { harness.Main("nodes", run) }
 type benchmark struct {
 	config               lab.Config
 	dockerd, secondImage string
-	overload             time.Duration
+	overload, idleTime   time.Duration
+	onlyIdle             bool
 }
 
 func run(ctx context.Context) error {
@@ -34,6 +35,8 @@ func run(ctx context.Context) error {
 	flag.StringVar(&b.dockerd, "dockerd", ".cache/forky/bin", "the directory of dockerd and containerd")
 	flag.StringVar(&b.secondImage, "second-image", "bin/whoami-v2.tar", "the archive of shoal/whoami:v2")
 	flag.DurationVar(&b.overload, "overload", 30*time.Second, "how long the CPUs are overloaded")
+	flag.DurationVar(&b.idleTime, "idle", time.Minute, "how long the idle cost is measured, after half as long a pause")
+	flag.BoolVar(&b.onlyIdle, "only-idle", false, "stop after the joins and the idle cost")
 	flag.DurationVar(&b.config.Timeout, "timeout", 10*time.Minute, "the time limit of each step")
 	engines, err := harness.ParseFlags(&b.config,
 		[]harness.Measurement{{Name: "shoal", Run: b.measureShoal}, {Name: "dockerd", Run: b.measureDockerd}})

@@ -18,12 +18,8 @@ import (
 	"shoal/test/framework/lab"
 )
 
-const (
-	// idleTime is the time for which the idle cost is measured, after settleTime.
-	settleTime, idleTime = 5 * time.Second, 15 * time.Second
-	// pollPerNode spaces the checks, so that they add the same load to a cluster of any size.
-	pollPerNode = 10 * time.Millisecond
-)
+// pollPerNode spaces the checks, so that they add the same load to a cluster of any size.
+const pollPerNode = 10 * time.Millisecond
 
 // measure runs all steps. It prints the duration of each step, and the failures that the managers saw during it.
 func (c *cluster) measure(ctx context.Context) error {
@@ -61,7 +57,8 @@ func (c *cluster) measure(ctx context.Context) error {
 		after, afterErr := c.elections()
 		fmt.Printf("  %s: %.1f s, marked down %d times, %d elections\n", step.name, time.Since(began).Seconds(),
 			c.timesMarkedDown()-down, after-before)
-		if err := errors.Join(err, beforeErr, afterErr, context.Cause(ctx)); err != nil {
+		err = errors.Join(err, beforeErr, afterErr, context.Cause(ctx))
+		if err != nil || c.onlyIdle && step.name == "idle" {
 			return err
 		}
 	}
@@ -89,15 +86,17 @@ func (c *cluster) post(ctx context.Context, path string, body any) error {
 }
 
 func (c *cluster) idle(ctx context.Context) error {
-	settleErr := wait.Sleep(ctx, settleTime)
-	cpuBefore, sentBefore, beforeErr := c.workerUsage()
-	sleepErr := wait.Sleep(ctx, idleTime)
-	cpu, sent, err := c.workerUsage()
+	settleErr := wait.Sleep(ctx, c.idleTime/2)
+	before, beforeErr := c.workerUsage()
+	sleepErr := wait.Sleep(ctx, c.idleTime)
+	after, err := c.workerUsage()
 	if err := errors.Join(settleErr, beforeErr, sleepErr, err); err != nil {
 		return err
 	}
-	fmt.Printf("  an idle worker uses %d ms of CPU time per minute, and sends %.1f kB/s\n",
-		((cpu - cpuBefore) * (time.Minute / idleTime)).Milliseconds(), float64(sent-sentBefore)/idleTime.Seconds()/1e3)
+	seconds := c.idleTime.Seconds() * float64(len(c.hosts)-lab.Managers)
+	fmt.Printf("  an idle worker uses %.0f ms of CPU time per minute, has %.0f wakeups/s, and sends %.1f kB/s\n",
+		float64((after.cpu-before.cpu).Milliseconds())*60/seconds, float64(after.wakeups-before.wakeups)/seconds,
+		float64(after.sent-before.sent)/seconds/1e3)
 	return nil
 }
 
