@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/serf/serf"
 )
 
-// lazySerf starts Serf when the node first contacts another node, or is contacted. Serf's timers cannot be paused. They
-// wake the process 24 times per second, which is most of the idle CPU time of a swarm with one node.
+// lazySerf starts Serf when the node first contacts another node, or is contacted. Serf's probe timer cannot be
+// paused, and would cause most of the wakeups of an idle swarm with one node.
 type lazySerf struct {
 	config *serf.Config
 
@@ -80,7 +80,9 @@ func (g *Gossip) startSerfOnContact() {
 	case <-g.ctx.Done():
 		return
 	}
-	if _, err := g.serf.start(); err != nil && !errors.Is(err, errShutDown) {
+	if s, err := g.serf.start(); err == nil {
+		g.net.memberlist.Store(s.Memberlist())
+	} else if !errors.Is(err, errShutDown) {
 		g.cfg.Logger.Error("failed to start gossip with the other nodes", "error", err)
 	}
 	wakeUp(g.joinKick)

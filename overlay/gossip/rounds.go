@@ -1,10 +1,7 @@
 package gossip
 
 import (
-	"crypto/aes"
-	"crypto/cipher"
 	"math/bits"
-	"slices"
 	"sync/atomic"
 	"time"
 	_ "unsafe" // for go:linkname
@@ -96,40 +93,4 @@ func (g *Gossip) pushPullLoop() {
 func (g *Gossip) pushPullInterval() time.Duration {
 	others := uint64(g.net.delays.members.Load())
 	return 2 * g.pace.SyncInterval * time.Duration(1+bits.Len64(others/directMax))
-}
-
-// These values are part of memberlist's wire protocol. A packet is a version byte, a nonce, and a message that is
-// encrypted with AES-GCM. A message starts with its type, and may follow a checksum.
-const (
-	nonceStart, nonceEnd = 1, 13
-
-	pingMessage, ackMessage = 0, 2
-	checksumMessage         = 12
-	checksumBytes           = 5
-	// probePacketMax is above the size of a probe with the longest addresses.
-	probePacketMax = 320
-)
-
-// notePacket signals activity unless the packet contains only a probe or the response to a probe.
-func (t *transport) notePacket(packet []byte) {
-	isProbeWith := func(key []byte) bool { return isProbe(packet, key) }
-	if len(packet) > probePacketMax || !slices.ContainsFunc(t.keyring.GetKeys(), isProbeWith) {
-		t.activity.signal()
-	}
-}
-
-func isProbe(packet, key []byte) bool {
-	block, err := aes.NewCipher(key)
-	if err != nil || len(packet) < nonceEnd {
-		return false
-	}
-	gcm, err := cipher.NewGCM(block)
-	if err != nil {
-		return false
-	}
-	message, err := gcm.Open(nil, packet[nonceStart:nonceEnd], packet[nonceEnd:], nil)
-	if len(message) > checksumBytes && message[0] == checksumMessage {
-		message = message[checksumBytes:]
-	}
-	return err == nil && len(message) > 0 && (message[0] == pingMessage || message[0] == ackMessage)
 }

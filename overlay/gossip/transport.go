@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -42,6 +43,7 @@ type transport struct {
 	delays     delays
 	keyring    *memberlist.Keyring
 	activity   activity
+	memberlist atomic.Pointer[memberlist.Memberlist] // nil until Serf has started
 
 	packetCh chan *memberlist.Packet
 	streamCh chan net.Conn
@@ -206,15 +208,8 @@ func (t *transport) readPackets() {
 			t.pause(err, "failed to read a gossip packet")
 			continue
 		}
-		if n == 0 {
-			continue
-		}
-		wakeUp(t.contacted)
-		t.notePacket(buf[:n])
-		p := &memberlist.Packet{Buf: append([]byte(nil), buf[:n]...), From: from, Timestamp: time.Now()}
-		select {
-		case t.packetCh <- p:
-		default: // a full queue drops packets, as a network does
+		if n > 0 {
+			t.receive(buf[:n], from)
 		}
 	}
 }
