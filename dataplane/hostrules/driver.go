@@ -37,6 +37,9 @@ func (d *Driver) Read(ctx context.Context) ([]ruleset.Chain, error) {
 	return d.read(ctx)
 }
 
+// HasLegacy reports whether the namespace has a table of iptables-legacy, whose changes Watch misses.
+func (d *Driver) HasLegacy() bool { return len(legacyInUse(d.namespace)) > 0 }
+
 func (d *Driver) read(ctx context.Context) ([]ruleset.Chain, error) {
 	c, err := netfilter.Open(d.namespace)
 	if err != nil {

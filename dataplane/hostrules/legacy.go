@@ -60,16 +60,7 @@ type legacy struct {
 
 // read returns the chains of the tables in use. On most hosts there is none, and then no program is started.
 func (l *legacy) read(ctx context.Context, namespace string) ([]ruleset.Chain, error) {
-	var used []legacyTool
-	tables := map[string][]string{} // by the file that lists them
-	for _, t := range legacyTools {
-		if _, known := tables[t.names]; !known {
-			tables[t.names] = tablesInUse(namespace, t.names)
-		}
-		if slices.Contains(tables[t.names], t.name()) {
-			used = append(used, t)
-		}
-	}
+	used := legacyInUse(namespace)
 	if len(used) == 0 {
 		*l = legacy{}
 		return nil, nil
@@ -87,6 +78,21 @@ func (l *legacy) read(ctx context.Context, namespace string) ([]ruleset.Chain, e
 		l.chains = append(l.chains, parseLegacy(t, text)...)
 	}
 	return l.chains, l.err
+}
+
+// legacyInUse returns the tables that a namespace has.
+func legacyInUse(namespace string) []legacyTool {
+	var used []legacyTool
+	tables := map[string][]string{} // by the file that lists them
+	for _, t := range legacyTools {
+		if _, known := tables[t.names]; !known {
+			tables[t.names] = tablesInUse(namespace, t.names)
+		}
+		if slices.Contains(tables[t.names], t.name()) {
+			used = append(used, t)
+		}
+	}
+	return used
 }
 
 // tablesInUse returns the tables that a file in the namespace's /proc/net lists.

@@ -28,18 +28,21 @@ type HostRules interface {
 	Apply(ctx context.Context, allowed ruleset.Allowed) ([]ruleset.Chain, error)
 	// Watch calls changed when another program has changed rules, until ctx ends.
 	Watch(ctx context.Context, changed func()) error
+	// HasLegacy reports whether the host uses iptables-legacy, whose changes Watch misses.
+	HasLegacy() bool
 }
 
 // hostRulesResync is the shortest time after which the host's rules are read although no change was reported, because
 // the kernel does not report changes of iptables-legacy. Every fifth full step then reads them.
 const hostRulesResync = 9 * time.Second
 
-// hostRules is what the syncer knows of the rules of other programs. Only the step uses the first four.
+// hostRules is what the syncer knows of the rules of other programs. Only the step uses the first five.
 type hostRules struct {
 	allowed   ruleset.Allowed // for which they were applied last, zero after an error
 	addrs     []netip.Addr    // to which clients could connect then
 	obstacles plan.Obstacles
 	at        time.Time
+	legacyAt  time.Time   // of the last search for iptables-legacy
 	changed   atomic.Bool // another process has changed the rules since then
 
 	mu                             sync.Mutex
@@ -47,6 +50,17 @@ type hostRules struct {
 	denied, ignoredBans, unmodeled []string
 	messages                       []string // about closed ports between nodes
 	dataPathDropped                string
+}
+
+// areHostRulesOld reports whether the rules must be read without a notification. Elements of nftables sets expire
+// without one.
+func (s *Syncer) areHostRulesOld() bool {
+	age := time.Since(s.hostRules.at)
+	if min(age, time.Since(s.hostRules.legacyAt)) < hostRulesResync {
+		return false
+	}
+	s.hostRules.legacyAt = time.Now()
+	return age >= pollInterval || s.cfg.HostRules.HasLegacy()
 }
 
 // applyHostRules makes other programs' rules let Shoal's forwarded packets pass, and reports what they still deny.
@@ -64,8 +78,7 @@ func (s *Syncer) applyHostRules(ctx context.Context, out plan.Output) error {
 	s.hostRules.unmodeled = unmodeled
 	s.hostRules.mu.Unlock()
 	if !s.hostRules.changed.Swap(false) && same && slices.Equal(addrs, s.hostRules.addrs) &&
-		obstacles == s.hostRules.obstacles &&
-		time.Since(s.hostRules.at) < hostRulesResync {
+		obstacles == s.hostRules.obstacles && !s.areHostRulesOld() {
 		return nil
 	}
 	chains, err := s.cfg.HostRules.Apply(s.recordRepairs(ctx, PartFirewall, "", same), allowed)

@@ -26,6 +26,7 @@ type otherFirewall struct {
 	chains  []ruleset.Chain
 	links   []string
 	applied int
+	legacy  bool
 	failure error
 	changed chan func()
 }
@@ -37,6 +38,8 @@ func (o *otherFirewall) Apply(_ context.Context, allowed ruleset.Allowed) ([]rul
 	o.applied++
 	return o.chains, o.failure
 }
+
+func (o *otherFirewall) HasLegacy() bool { return o.legacy }
 
 func (o *otherFirewall) Watch(ctx context.Context, changed func()) error {
 	select {
@@ -93,6 +96,8 @@ func TestHostRules(t *testing.T) {
 	b.hostRules.changed.Store(true)
 	step(2)
 	b.hostRules.at = time.Now().Add(-hostRulesResync)
+	step(2)
+	other.legacy, b.hostRules.legacyAt = true, b.hostRules.at
 	step(3)
 
 	other.failure = errors.New("refused")

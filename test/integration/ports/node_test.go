@@ -387,6 +387,8 @@ func (rules) Apply(ctx context.Context, allowed ruleset.Allowed) ([]ruleset.Chai
 	return hostrules.New("").Apply(ctx, allowed)
 }
 
+func (rules) HasLegacy() bool { return hostrules.New("").HasLegacy() }
+
 func (r rules) Watch(ctx context.Context, changed func()) error {
 	r.changed.Store(&changed)
 	<-ctx.Done()
