@@ -79,6 +79,8 @@ type Client struct {
 	Usage func() []api.Usage
 	// Decode reads a message of the leader; nil means json.Unmarshal. Many clients in one process can share that work.
 	Decode func(line []byte, into *api.Assignment) error
+	// HeartbeatOffset spreads the heartbeats of many clients in one process, which would otherwise send them together.
+	HeartbeatOffset time.Duration
 
 	received received // only Run uses it
 	// sessions carries assignments and reports, and heartbeats carries heartbeats. Only Run uses them.

@@ -91,8 +91,8 @@ func TestHeartbeatReceiver(t *testing.T) {
 
 func TestNextHeartbeat(t *testing.T) {
 	const ms = time.Millisecond
-	for after, want := range map[time.Duration]time.Duration{0: 1000 * ms, 3 * ms: 997 * ms, 749 * ms: 951 * ms} {
-		if got := nextHeartbeat(time.Unix(1000, 0).Add(after), time.Second); got != want {
+	for after, want := range map[time.Duration]time.Duration{0: 1000 * ms, 3 * ms: 997 * ms, 749 * ms: 251 * ms} {
+		if got := new(Client).nextHeartbeat(time.Unix(1000, 0).Add(after), time.Second); got != want {
 			t.Errorf("%s after a full second: %s, want %s", after, got, want)
 		}
 	}

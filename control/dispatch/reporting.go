@@ -23,7 +23,7 @@ func (c *Client) sendHeartbeats(
 	periods <-chan time.Duration,
 	source Source,
 ) error {
-	due := time.NewTimer(nextHeartbeat(time.Now(), period))
+	due := time.NewTimer(c.nextHeartbeat(time.Now(), period))
 	defer due.Stop()
 	sender := heartbeatSender{client: c, addr: addr}
 	defer sender.close()
@@ -39,20 +39,17 @@ func (c *Client) sendHeartbeats(
 			continue
 		case <-due.C:
 		}
-		due.Reset(nextHeartbeat(time.Now(), period))
+		due.Reset(c.nextHeartbeat(time.Now(), period))
 		if err := sender.send(ctx, c.newReport(source)); err != nil {
 			return fmt.Errorf("send heartbeat: %w", err)
 		}
 	}
 }
 
-// heartbeatSlots is how many points in time per period the nodes use for their heartbeats. Nodes with synchronized
-// clocks then wake the leader 20 times per period, and not once for each node.
-const heartbeatSlots = 20
-
-// nextHeartbeat returns the time until the next heartbeat: one period after the start of the current slot.
-func nextHeartbeat(now time.Time, period time.Duration) time.Duration {
-	return period - now.Sub(now.Truncate(period/heartbeatSlots))
+// nextHeartbeat returns the time until the next heartbeat, which shares a wakeup with the node's other periodic work.
+func (c *Client) nextHeartbeat(now time.Time, period time.Duration) time.Duration {
+	now = now.Add(c.HeartbeatOffset)
+	return wait.NextTick(now, period).Sub(now)
 }
 
 // watchPeriod wraps onAssignment. It sends each change of the heartbeat period during a session to periods, which must
@@ -117,7 +114,7 @@ func (c *Client) sendReports(
 	raised <-chan struct{},
 ) error {
 	var described api.NodeReport                            // the last description that the leader has accepted
-	due := time.NewTimer(nextHeartbeat(time.Now(), period)) // the process wakes for the heartbeat anyway
+	due := time.NewTimer(c.nextHeartbeat(time.Now(), period)) // the process wakes for the heartbeat anyway
 	defer due.Stop()
 	tasks := source.All()
 	for woken := true; ; tasks = source.Unreported() {
@@ -141,7 +138,7 @@ func (c *Client) sendReports(
 		}
 		select {
 		case <-due.C: // no signal announces a changed description, so compare it every period
-			due.Reset(nextHeartbeat(time.Now(), period))
+			due.Reset(c.nextHeartbeat(time.Now(), period))
 			woken = false
 		case <-raised:
 			woken, described = false, api.NodeReport{}

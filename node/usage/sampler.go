@@ -20,6 +20,7 @@ import (
 	"shoal/control/api/labels"
 	"shoal/control/api/validate"
 	"shoal/dataplane/httpproxy"
+	"shoal/internal/wait"
 )
 
 // Period is the time between two samples of the node, and of a task whose service scales. Other tasks are sampled once
@@ -173,16 +174,9 @@ func (s *Sampler) History(serviceID string) []Point {
 // Run takes a sample every Period until ctx ends.
 func (s *Sampler) Run(ctx context.Context) {
 	defer func() { s.forget(s.meters); s.cfg.Changed(nil) }()
-	tick := time.NewTicker(Period)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case now := <-tick.C:
-			s.sampleNode()
-			s.sampleTasks(ctx, now)
-		}
+	for wait.Tick(ctx, Period) == nil {
+		s.sampleNode()
+		s.sampleTasks(ctx, time.Now())
 	}
 }
 

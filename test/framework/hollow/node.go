@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"log/slog"
 	"maps"
+	"math/rand/v2"
 	"net"
 	"net/netip"
 	"slices"
@@ -20,6 +21,7 @@ import (
 	"shoal/control/dispatch"
 	"shoal/control/join"
 	"shoal/control/rpc"
+	"shoal/internal/wait"
 	"shoal/overlay/endpoint"
 	"shoal/overlay/gossip"
 )
@@ -78,7 +80,8 @@ func (n *node) join(ctx context.Context) error {
 	n.id, n.source, n.table = identity.NodeID, ca.NewSource(creds.Credentials), endpoint.New(identity.NodeID, 1)
 	n.table.Sign(n.key)
 	session := &dispatch.Client{RPC: rpc.NewClient(n.source, n.dialManager), NodeID: n.id, Managers: n.knownManagers,
-		Decode: f.decode, Logger: slog.New(slog.DiscardHandler)}
+		HeartbeatOffset: rand.N(time.Minute).Truncate(wait.TickSlot),
+		Decode:          f.decode, Logger: slog.New(slog.DiscardHandler)}
 	f.wg.Go(func() {
 		defer session.RPC.Close()
 		_ = session.Run(f.ctx, n.assign, n) // it ends only with the fleet
