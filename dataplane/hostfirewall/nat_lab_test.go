@@ -19,6 +19,7 @@ import (
 
 	"shoal/dataplane/hostfirewall"
 	"shoal/dataplane/lb"
+	"shoal/internal/wait"
 	"shoal/overlay/netns"
 	"shoal/overlay/netns/netnstest"
 	"shoal/test/framework/need"
@@ -147,6 +148,15 @@ func TestLabTranslation(t *testing.T) {
 	echo(t, task, "[::]:80")
 	echo(t, task, "[::]:81")
 	echo(t, outer, "[::]:90")
+	// The kernel enables IPv6 on a new link from a work queue, which can take seconds on a busy machine.
+	for _, to := range []string{"[fd07::9]:90", "[fd30::2]:80", "[fd31::2]:80"} {
+		if err := wait.Retry(t.Context(), 30*time.Second, func(error) bool { return true }, func() error {
+			_, err := ask(node, "tcp", to)
+			return err
+		}); err != nil {
+			t.Fatal(err)
+		}
+	}
 	desired := hostfirewall.Firewall{Namespace: node, Masquerade: []hostfirewall.Egress{
 		{
 			Source: netip.MustParsePrefix("172.30.0.0/24"),
