@@ -27,6 +27,7 @@ type heartbeats struct {
 	nextDeaths time.Time
 	// nextResponsive is the same for a node whose machine responds, while many such nodes are overdue.
 	nextResponsive time.Time
+	congestion     congestion
 }
 
 func newHeartbeats() *heartbeats {
@@ -116,7 +117,8 @@ func (p *heartbeats) expired(
 		if up++; now.After(until) {
 			overdue = append(overdue, node)
 		} else if until.Sub(now) < 3*period/2 {
-			liveness(node.ID) // starts to ask the other nodes, so that their answer is there at the deadline
+			// This also starts to query the other nodes, so that their response is available at the deadline.
+			p.congestion.observe(node.ID, liveness(node.ID), now)
 		}
 	}
 	if len(p.deadlines) > len(nodes) {
@@ -130,10 +132,12 @@ func (p *heartbeats) expired(
 	for _, node := range overdue {
 		said := liveness(node.ID)
 		verdicts[node.ID] = said
+		p.congestion.observe(node.ID, said, now)
 		if said.MachineResponds() || said == Suspected {
 			responsive[node.ID] = true
 		}
 	}
+	p.congestion.assess(up, now)
 	dead := slices.DeleteFunc(overdue, func(node *api.Node) bool {
 		said := verdicts[node.ID]
 		if len(responsive) >= manyResponsive && (said == Reachable || said == Suspected) {

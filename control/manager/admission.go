@@ -127,5 +127,7 @@ func hostOf(hostPort string) string {
 	return host
 }
 
-// Conditions describes the machines that this manager has rejected recently.
-func (m *Manager) Conditions() []api.Condition { return m.rejected.conditions(time.Now()) }
+// Conditions describes the machines that this manager has rejected recently, and a congested cluster.
+func (m *Manager) Conditions() []api.Condition {
+	return append(m.rejected.conditions(time.Now()), m.dispatcher.Conditions()...)
+}
