@@ -171,7 +171,7 @@ func (r *Runtime) storeFile(ctx context.Context, d digest.Digest, file *io.Secti
 		return fmt.Errorf("store blob %q: %w", d, err)
 	}
 	// The reference differs from that of a pull, which would otherwise resume a damaged blob.
-	err := content.WriteBlob(ctx, r.client.ContentStore(), "load-"+d.String(),
+	err := r.writeBlob(ctx, "load-"+d.String(),
 		io.NewSectionReader(file, 0, file.Size()), ocispec.Descriptor{Digest: d, Size: file.Size()})
 	if err != nil {
 		return fmt.Errorf("store blob %s: %w", d, err)
