@@ -7,7 +7,8 @@
 // than the DNS records and the names that restricted tasks may resolve.
 //
 // The server runs as the daemon's user, but receives no keys, tokens or environment variables. Only the daemon's user
-// can connect to its control socket, and the server exits when that socket is deleted.
+// can connect to its control socket, and the server exits when that socket is deleted, unless it has no tasks and the
+// daemon is still connected.
 package resolver
 
 import (
@@ -81,6 +82,13 @@ func (p *process) Check() {
 	p.sweep()
 	p.machine.reload()
 	p.renew()
+}
+
+// Idle implements sidecar.Idler.
+func (p *process) Idle() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.tasks) == 0
 }
 
 // renew keeps the resolved addresses of all restricted tasks allowed.
@@ -222,6 +230,9 @@ func (p *process) serve(t *Task, fds []int) error {
 			h.listener.Set(settings)
 		}
 		return err
+	}
+	if len(p.tasks) == 0 {
+		p.machine.reload() // Check does not run while the process is idle
 	}
 	p.drop(t.ID)
 	h := &servedTask{}

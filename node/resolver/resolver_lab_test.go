@@ -425,14 +425,13 @@ func relabel(l *net.UnixListener, moved string) {
 }
 
 // TestLabForwarding: the host's name servers are asked from the host's namespace, and a task's own servers from the
-// task's. A task without access to the outside reaches only the latter.
+// task's. A task without access to the outside reaches only the latter. The host's resolv.conf changes while
+// the process has no task.
 func TestLabForwarding(t *testing.T) {
 	b := newBed(t)
 	if err := os.WriteFile(b.cfg.ResolvConf, []byte("nameserver 127.0.0.99\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	b.Close()
-	b.start() // and passes the file's path to the process
 	machine := answering(t, "", "127.0.0.99:53", "192.0.2.1")
 	defer machine()
 	own := []netip.AddrPort{netip.MustParseAddrPort("127.0.0.99:53")}

@@ -11,15 +11,10 @@ import (
 	"os/signal"
 	"sync"
 	"syscall"
-	"time"
 )
 
-const (
-	// checkInterval is the interval at which the process checks its socket and calls Helper.Check.
-	checkInterval = 2 * time.Second
-	// parentFD is the file descriptor of the connection to the daemon that started the process.
-	parentFD = 3
-)
+// parentFD is the file descriptor of the connection to the daemon that started the process.
+const parentFD = 3
 
 // Helper does the work of a helper process. Its methods are called concurrently.
 type Helper interface {
@@ -38,7 +33,7 @@ type Lingerer interface {
 }
 
 // Main runs a process that a Supervisor has started, until it receives OpQuit or SIGTERM, or its socket in dir is
-// deleted.
+// deleted. An idle Idler notices the deletion only after the next request or disconnection.
 func Main(dir string, h Helper, logger *slog.Logger) error {
 	control, err := Listen(dir)
 	if err != nil {
@@ -84,13 +79,15 @@ func (c *Control) Serve(h Helper, logger *slog.Logger) error {
 	adopted, disown := context.WithCancel(context.Background())
 	defer disown()
 	var retirement sync.Mutex // a daemon that has seen Retiring must keep its next connection
+	checks := newCheckTimer(h)
 	serve := func(conn Conn) {
+		defer checks.connected()()
 		retirement.Lock()
 		if adopted.Err() == nil {
 			defer context.AfterFunc(adopted, conn.close)()
 		}
 		retirement.Unlock()
-		c.serve(conn, h, quit, logger)
+		c.serve(conn, h, checks, quit, logger)
 	}
 	inherited := os.NewFile(parentFD, "the daemon")
 	if parent, err := net.FileConn(inherited); err == nil {
@@ -106,7 +103,7 @@ func (c *Control) Serve(h Helper, logger *slog.Logger) error {
 			go serve(Conn{conn})
 		}
 	}()
-	for tick := time.Tick(checkInterval); ; {
+	for {
 		select {
 		case <-ctx.Done():
 			if l, lingers := h.(Lingerer); lingers && terminated.Err() != nil {
@@ -118,18 +115,19 @@ func (c *Control) Serve(h Helper, logger *slog.Logger) error {
 			stop() // a second SIGTERM ends a long Release
 			h.Release()
 			return nil
-		case <-tick:
+		case <-checks.C:
 			if _, err := os.Lstat(c.path); errors.Is(err, os.ErrNotExist) {
 				logger.Info("the helper process is exiting because its control socket was deleted")
 				return nil
 			}
 			h.Check()
+			checks.next()
 		}
 	}
 }
 
 // serve handles the daemon's requests on one connection. It rejects connections of other users.
-func (c *Control) serve(conn Conn, h Helper, quit func(), logger *slog.Logger) {
+func (c *Control) serve(conn Conn, h Helper, checks *checkTimer, quit func(), logger *slog.Logger) {
 	defer conn.close()
 	if who, err := conn.peer(); err != nil || int(who.Uid) != c.user {
 		logger.Error("rejected a connection to the helper process from another Linux user", "user", who, "error", err)
@@ -137,6 +135,7 @@ func (c *Control) serve(conn Conn, h Helper, quit func(), logger *slog.Logger) {
 	}
 	for {
 		done, err := h.Handle(conn)
+		checks.resume()
 		if done {
 			quit()
 		}

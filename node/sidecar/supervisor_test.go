@@ -23,8 +23,12 @@ import (
 func TestMain(m *testing.M) {
 	if len(os.Args) == 3 && strings.HasPrefix(os.Args[1], "counter") {
 		protocol, err := strconv.Atoi(strings.TrimPrefix(os.Args[1], "counter"))
+		var helper Helper = &counter{protocol: protocol}
+		if protocol == idlerProtocol {
+			helper = &idler{counter{protocol: protocol}, os.Args[2]}
+		}
 		if err == nil {
-			err = Main(os.Args[2], &counter{protocol: protocol}, slog.Default())
+			err = Main(os.Args[2], helper, slog.Default())
 		}
 		if err != nil {
 			fmt.Fprintln(os.Stderr, err)
