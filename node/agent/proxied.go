@@ -64,10 +64,14 @@ func (w *taskRunner) awaitProxied(ctx context.Context, t *api.Task) {
 // watchHTTPPorts checks the task's ports again after a label change, which replaces no task.
 func (w *taskRunner) watchHTTPPorts(ctx context.Context, t *api.Task) {
 	checked := labels.HTTPOf(t.ServiceLabels).Ports()
-	for wait.Sleep(ctx, closedPortsPoll) == nil {
+	for ctx.Err() == nil {
 		if ports := w.currentHTTP(t).Ports(); !slices.Equal(ports, checked) {
 			w.watchClosedPorts(ctx, t)
 			checked = w.currentHTTP(t).Ports()
+		}
+		select {
+		case <-ctx.Done():
+		case <-w.reassigned:
 		}
 	}
 }

@@ -48,6 +48,8 @@ type taskRunner struct {
 	lastTask *api.Task // the last version that was assigned with a specification, which ended tasks lose
 	local    local
 	changed  chan struct{} // holds one token after every set
+	// reassigned is like changed, but for watchHTTPPorts. The agent also calls set when a service changes.
+	reassigned chan struct{}
 	// restoreDone closes restored, for which AwaitRestored waits after a restart of the daemon: the task's endpoint is
 	// published again, or the other nodes need not wait for that, as the task ends or does not serve yet.
 	restored    chan struct{}
@@ -99,7 +101,8 @@ type local struct {
 func newRunner(a *Agent, id string, t *api.Task) *taskRunner {
 	w := &taskRunner{
 		a: a, id: id, task: t, lastTask: t, local: local{Container: containerOf(t)},
-		changed: make(chan struct{}, 1), restored: make(chan struct{}), adopted: make(chan struct{}),
+		changed: make(chan struct{}, 1), reassigned: make(chan struct{}, 1),
+		restored: make(chan struct{}), adopted: make(chan struct{}),
 	}
 	w.isLocal.Store(t.IsLocal() || a.cfg.Endpoints == nil)
 	w.awaitExit = func(ctx context.Context) (runtime.Status, error) { return a.cfg.Runtime.Wait(ctx, w.containerID()) }
@@ -121,9 +124,11 @@ func (w *taskRunner) set(t *api.Task) (assignedNow bool) {
 		w.lastTask = t
 	}
 	w.mu.Unlock()
-	select {
-	case w.changed <- struct{}{}:
-	default:
+	for _, c := range []chan struct{}{w.changed, w.reassigned} {
+		select {
+		case c <- struct{}{}:
+		default:
+		}
 	}
 	return assignedNow
 }
