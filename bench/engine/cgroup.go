@@ -55,6 +55,30 @@ func (c cgroup) cpu() (time.Duration, error) {
 	return time.Duration(micros) * time.Microsecond, err
 }
 
+// shimCPU returns the CPU time of the running threads of containerd's shims.
+func (c cgroup) shimCPU() (total time.Duration, err error) {
+	threads, err := os.ReadFile(filepath.Join(string(c), "cgroup.threads"))
+	if err != nil {
+		return 0, fmt.Errorf("list the engine's threads: %w", err)
+	}
+	for id := range strings.FieldsSeq(string(threads)) {
+		dir := filepath.Join("/proc", id, "task", id)
+		if name, _ := os.ReadFile(filepath.Join(dir, "comm")); string(name) != "containerd-shim\n" {
+			continue // the thread may also have exited
+		}
+		text, err := os.ReadFile(filepath.Join(dir, "schedstat"))
+		var used time.Duration
+		if err == nil {
+			_, err = fmt.Sscan(string(text), &used)
+		}
+		if err != nil {
+			return 0, fmt.Errorf("read the CPU time of a shim: %w", err)
+		}
+		total += used
+	}
+	return total, nil
+}
+
 // memory returns the sum of the proportional set sizes (PSS) of the processes and of their eBPF maps, in bytes.
 func (c cgroup) memory() (total int64, err error) {
 	pids, err := os.ReadFile(filepath.Join(string(c), "cgroup.procs"))

@@ -102,13 +102,23 @@ func (b *bench) measureRun(ctx context.Context) error {
 }
 
 func (b *bench) measureImages(ctx context.Context) error {
-	progress("docker load and docker save")
+	return b.measureImage(ctx, fmt.Sprintf("%d MB", b.imageMB), writeLargeImage, b.wants(onlySave), b.wants(onlyLoad))
+}
+
+func (b *bench) measureRandomImage(ctx context.Context) error {
+	return b.measureImage(ctx, fmt.Sprintf("%d random files of 1 MB", b.imageMB), writeRandomImage, false, true)
+}
+
+// measureImage loads, optionally saves, and removes the image that write creates.
+func (b *bench) measureImage(ctx context.Context, what string, write func(path string, size int) error,
+	wantSave, wantLoad bool) error {
+	progress("image, " + what)
 	archive, saved := filepath.Join(b.dir, "large.tar"), filepath.Join(b.dir, "saved.tar")
-	if err := writeLargeImage(archive, b.imageMB*megabyte); err != nil {
+	if err := write(archive, b.imageMB*megabyte); err != nil {
 		return err
 	}
-	save := newCommand(fmt.Sprintf("`docker save`, %d MB", b.imageMB), 0.7)
-	load := newCommand(fmt.Sprintf("`docker load`, %d MB", b.imageMB), 1)
+	save := newCommand("`docker save`, "+what, 0.7)
+	load := newCommand("`docker load`, "+what, 1)
 	measure := func(c command, i int, args ...string) error {
 		if err := b.flush(); err != nil {
 			return err
@@ -121,7 +131,7 @@ func (b *bench) measureImages(ctx context.Context) error {
 		if err := measure(load, i, "load", "--quiet", "--input", archive); err != nil {
 			return err
 		}
-		if b.wants(onlySave) {
+		if wantSave {
 			if err := measure(save, i, "save", "--output", saved, largeImage); err != nil {
 				return err
 			}
@@ -131,10 +141,10 @@ func (b *bench) measureImages(ctx context.Context) error {
 		}
 		return e.docker(ctx, "image", "rm", largeImage)
 	})
-	if err == nil && b.wants(onlySave) {
+	if err == nil && wantSave {
 		b.rows = append(b.rows, save.elapsed, save.cpu)
 	}
-	if err == nil && b.wants(onlyLoad) {
+	if err == nil && wantLoad {
 		b.rows = append(b.rows, load.elapsed, load.cpu)
 	}
 	return err

@@ -38,7 +38,8 @@ func TestShort(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, name := range []string{"`docker run --rm true`", "Idle CPU, 1 containers", "Memory, swarm with 1 tasks",
-		"`docker save`, 1 MB", "`docker load`, 1 MB: CPU time", "Writing 1 MB of logs", "`docker logs`, 1 MB"} {
+		"`docker save`, 1 MB", "`docker load`, 1 MB: CPU time", "Writing 1 MB of logs", "`docker logs`, 1 MB",
+		"`docker load`, 1 random files of 1 MB", "Idle CPU, 1 containers: without shims"} {
 		if !strings.Contains(table.String(), "| "+name+" |") {
 			t.Errorf("the row %q is missing in:\n%s", name, &table)
 		}

@@ -2,8 +2,10 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
 	"time"
 
@@ -127,9 +129,18 @@ func (b *bench) measureIdle(ctx context.Context, cpu, memory *row) error {
 	if err := wait.Sleep(ctx, b.settle); err != nil {
 		return err
 	}
-	meters := make([]meter, len(b.engines))
-	for i, e := range b.engines {
-		meters[i] = startMeter(e.cgroup)
+	// All engines use the same shims, whose CPU time hides the differences between the engines.
+	own := &row{name: cpu.name + ": without shims", unit: cpu.unit, mean: true}
+	meters, shims := make([]meter, len(b.engines)), make([]time.Duration, len(b.engines))
+	restart := func(i int) (err error) {
+		meters[i] = startMeter(b.engines[i].cgroup)
+		shims[i], err = b.engines[i].cgroup.shimCPU()
+		return err
+	}
+	for i := range b.engines {
+		if err := restart(i); err != nil {
+			return err
+		}
 	}
 	for range idleSlices {
 		if err := wait.Sleep(ctx, b.window/idleSlices); err != nil {
@@ -137,10 +148,11 @@ func (b *bench) measureIdle(ctx context.Context, cpu, memory *row) error {
 		}
 		for i, e := range b.engines {
 			used, err := meters[i].stop()
-			if err != nil {
+			shimsBefore := shims[i]
+			if err := errors.Join(err, restart(i)); err != nil {
 				return err
 			}
-			meters[i] = startMeter(e.cgroup)
+			own.add(i, milliseconds(used.cpu-(shims[i]-shimsBefore))/used.elapsed.Minutes())
 			cpu.add(i, milliseconds(used.cpu)/used.elapsed.Minutes())
 			size, err := e.cgroup.memory()
 			if err != nil {
@@ -149,6 +161,10 @@ func (b *bench) measureIdle(ctx context.Context, cpu, memory *row) error {
 			memory.add(i, float64(size)/megabyte)
 		}
 	}
-	b.rows = append(b.rows, cpu, memory)
+	b.rows = append(b.rows, cpu)
+	if slices.Max(shims) > 0 {
+		b.rows = append(b.rows, own)
+	}
+	b.rows = append(b.rows, memory)
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"runtime"
+	"slices"
 	"testing/fstest"
 
 	"github.com/opencontainers/go-digest"
@@ -79,6 +80,17 @@ func writeLargeImage(path string, size int) error {
 		layers = append(layers, files)
 	}
 	return writeImage(path, largeImage, layers...)
+}
+
+// writeRandomImage writes largeImage with one layer of random files of 1 MB, such as model weights or media.
+func writeRandomImage(path string, size int) error {
+	content := make([]byte, size)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(content) // it never fails
+	files := fstest.MapFS{}
+	for file := range slices.Chunk(content, megabyte) {
+		files[fmt.Sprintf("data/file%d", len(files))] = &fstest.MapFile{Data: file, Mode: 0o644}
+	}
+	return writeImage(path, largeImage, files)
 }
 
 // writeImage writes an archive in the format of docker save 20.10: uncompressed layers, then the manifest.

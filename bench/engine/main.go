@@ -80,8 +80,8 @@ func parseFlags(args []string) (o options, err error) {
 	f.IntVar(&o.imageMB, "image-mb", 300, "size of the image in MB")
 	f.IntVar(&o.logMB, "log-mb", 200, "size of the logs of all rounds together in MB")
 	f.DurationVar(&o.settle, "settle", 3*time.Second, "pause between the last container start and an idle window")
-	// A shim collects its garbage every 30 seconds, so a shorter window would miss that work at random.
-	f.DurationVar(&o.window, "window", 30*time.Second, "duration of each idle measurement")
+	// A shim collects its garbage every 30 seconds, so each slice of the window must last a multiple of that time.
+	f.DurationVar(&o.window, "window", idleSlices*30*time.Second, "duration of each idle measurement")
 	f.DurationVar(&o.timeout, "patience", 10*time.Minute, "timeout for starting the engines or the containers")
 	if err := f.Parse(args); err != nil {
 		return o, err
@@ -148,6 +148,7 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 		{o.wants(onlyIdle), b.measureIdleContainers},
 		{o.wants(onlySwarm), b.measureIdleSwarm},
 		{o.wants(onlySave, onlyLoad), b.measureImages},
+		{o.wants(onlyLoad), b.measureRandomImage},
 		{o.wants(onlyLogs), b.measureLogs},
 	} {
 		if phase.wanted && err == nil {
