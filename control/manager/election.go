@@ -2,9 +2,7 @@ package manager
 
 import (
 	"context"
-	"errors"
 	"net/http"
-	"syscall"
 
 	"shoal/control/raftnode"
 )
@@ -22,13 +20,13 @@ func (m *Manager) peerMissesLeader(
 	return answer
 }
 
-// refuses reports whether nothing listens at a manager's address.
-func (m *Manager) refuses(ctx context.Context, addr string) bool {
+// connect checks whether a process listens at a manager's address.
+func (m *Manager) connect(ctx context.Context, addr string) error {
 	conn, err := m.cfg.Dial.OrDefault()(ctx, "tcp", addr)
 	if err == nil {
 		_ = conn.Close() // nothing was written
 	}
-	return errors.Is(err, syscall.ECONNREFUSED)
+	return err
 }
 
 func (m *Manager) serveMisses(

@@ -130,7 +130,7 @@ func Start(cfg Config) (*Manager, error) {
 	m.raft, err = raftnode.Open(raftnode.Config{
 		ID: cfg.NodeID, AdvertiseAddr: cfg.Advertise, Dir: cfg.Dir, Store: m.store, Stream: m.server.RaftStream(),
 		AskSuspicion: m.peerMissesLeader, Name: m.hostname, Logger: cfg.Logger, ElectionTimeout: cfg.Election,
-		WasMember: cfg.WasMember, Refuses: m.refuses,
+		WasMember: cfg.WasMember, Connect: m.connect,
 		JoinGroup: m.server.JoinGroup, Recover: cfg.Recover, Autolock: cfg.Autolock,
 	})
 	if err != nil {

@@ -39,9 +39,9 @@ type Config struct {
 	// zero SuspicionReply if the manager does not answer. If AskSuspicion is nil, a dead leader is replaced only after
 	// Raft's own, longer timeout, unless this manager is the only voter.
 	AskSuspicion func(ctx context.Context, addr string, q SuspicionRequest) SuspicionReply
-	// Refuses reports whether the machine at a manager's address answers that nothing listens there. The default is
-	// false, so that a leader whose process has died is replaced only as soon as one whose machine has.
-	Refuses func(ctx context.Context, addr string) bool
+	// Connect opens and closes a TCP connection to a manager's address. Its error must wrap ECONNREFUSED if nothing
+	// listens there. Without it, a leader whose process has died or is late is treated like one whose machine has died.
+	Connect func(ctx context.Context, addr string) error
 	// JoinGroup is called with the number of this member's group before Raft starts: only members of that group may
 	// connect. The default does nothing.
 	JoinGroup func(group uint64)
@@ -53,15 +53,15 @@ type Config struct {
 	// Logger takes Raft's own messages. The default is slog.Default.
 	Logger *slog.Logger
 	// ElectionTimeout is the silence of the leader after which a manager stands for election, provided that a majority
-	// of the managers misses the leader and that the leader is usually punctual. Otherwise it takes up to five times as
-	// long, 1.5 s at most. A leader that hears from no majority steps down after that longer time too. The default is
-	// 300 ms, the minimum 20 ms.
+	// of the managers misses the leader. Otherwise it takes five times as long, 1.5 s at most. A leader that hears from
+	// no majority steps down after that longer time too. Both times grow with measured delays, by default to 8 s and
+	// 9 s. The default is 300 ms, the minimum 20 ms.
 	ElectionTimeout time.Duration
 	// NoLeaderWait bounds how long a call waits for a leader before it reports that there is none. The default is
 	// twice the silence after which Raft itself replaces a leader.
 	NoLeaderWait time.Duration
 	// RPCTimeout bounds a message to another manager and its answer, snapshots
-	// excepted. The default is 2 s.
+	// excepted. The default is 2 s. It grows with measured delays.
 	RPCTimeout time.Duration
 	// SnapshotCheck is how often the number of log entries since the last snapshot is compared with the swarm's
 	// setting. The default is 30 s.
@@ -96,8 +96,8 @@ func (c Config) withDefaults() (Config, error) {
 	if c.AskSuspicion == nil {
 		c.AskSuspicion = func(context.Context, string, SuspicionRequest) SuspicionReply { return SuspicionReply{} }
 	}
-	if c.Refuses == nil {
-		c.Refuses = func(context.Context, string) bool { return false }
+	if c.Connect == nil {
+		c.Connect = func(context.Context, string) error { return errors.ErrUnsupported }
 	}
 	if c.Name == nil {
 		c.Name = func(id string) string { return id }

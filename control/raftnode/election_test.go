@@ -2,6 +2,10 @@ package raftnode
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"syscall"
 	"testing"
 	"time"
 
@@ -33,11 +37,13 @@ func TestSilence(t *testing.T) {
 			for now := began; now.Sub(began) < time.Minute; now = now.Add(50 * ms) {
 				if now.Equal(began.Add(9 * time.Second)) {
 					now = now.Add(tt.stall)
+					s.addDelay(now, tt.stall)
 				}
 				if now.Sub(heard) >= tt.every && !now.After(last) {
 					heard = now
 				}
-				s.observe(now, heard, 50*ms)
+				s.addDelay(now, 0)
+				s.observe(now, heard)
 				if s.silentFor() < s.timeout() {
 					continue
 				}
@@ -59,7 +65,7 @@ func TestADeadLeaderIsSucceeded(t *testing.T) {
 	old := g.leader()
 	for _, n := range g.nodes {
 		conf := n.raft.ReloadableConfig()
-		conf.HeartbeatTimeout, conf.ElectionTimeout = 5*time.Second, 5*time.Second
+		conf.HeartbeatTimeout, conf.ElectionTimeout = time.Minute, time.Minute
 		if err := n.raft.ReloadConfig(conf); err != nil {
 			t.Fatal(err)
 		}
@@ -130,17 +136,99 @@ func TestAnEndedLeaderIsNotWaitedFor(t *testing.T) {
 	n := g.follower()
 	n.stopListening()
 	n.watches.Wait()
-	for _, refuses := range []bool{true, false} {
-		n.cfg.Refuses = func(context.Context, string) bool { return refuses }
-		n.leaderMonitor.usualDelay = time.Minute
+	l := &n.leaderMonitor
+	for _, err := range []error{syscall.ECONNREFUSED, nil, errors.ErrUnsupported} {
+		n.cfg.Connect = func(context.Context, string) error { return err }
 		g.until("the leader is probed", func() bool {
-			n.probeLeader(g.ctx(), time.Now().Add(-time.Minute), time.Second)
-			return n.leaderMonitor.timeout() < n.cfg.ElectionTimeout == refuses
+			l.usualDelay, l.contactAt = time.Second, time.Now().Add(-time.Minute)
+			n.probeLeader(g.ctx(), l.contactAt)
+			return l.timeout() < n.cfg.ElectionTimeout == errors.Is(err, syscall.ECONNREFUSED)
 		})
 	}
-	n.cfg.Refuses = func(context.Context, string) bool { return true }
-	if n.probeLeader(g.ctx(), time.Now().Add(time.Minute), time.Second); n.leaderMonitor.ended {
+	n.cfg.Connect = func(context.Context, string) error { return syscall.ECONNREFUSED }
+	l.contactAt = time.Now().Add(time.Minute)
+	if n.probeLeader(g.ctx(), l.contactAt); l.timeout() < n.cfg.ElectionTimeout {
 		t.Error("a leader that is heard counts as ended")
+	}
+}
+
+// TestConcurrentSuspicionsYieldOneCandidate lets all followers miss the leader together, and interleaves their queries
+// and campaigns at random.
+func TestConcurrentSuspicionsYieldOneCandidate(t *testing.T) {
+	type follower struct {
+		leaderMonitor
+		own              SuspicionRequest
+		toAsk            []int
+		preceded, stands bool
+	}
+	for seed := range uint64(500) {
+		r, now := rand.New(rand.NewPCG(seed, 0)), time.Unix(1000, 0)
+		followers := make([]follower, 2+r.IntN(5))
+		var turns []int
+		for i := range followers {
+			f := &followers[i]
+			f.minTimeout, f.toAsk = defaultElection, r.Perm(len(followers))
+			f.own = SuspicionRequest{Candidate: fmt.Sprint(i), LastIndex: r.Uint64N(2)}
+			for range len(followers) + 1 {
+				turns = append(turns, i)
+			}
+		}
+		r.Shuffle(len(turns), func(i, j int) { turns[i], turns[j] = turns[j], turns[i] })
+		candidates := 0
+		for _, i := range turns {
+			f := &followers[i]
+			if len(f.toAsk) > 0 {
+				if other := &followers[f.toAsk[0]]; other != f {
+					f.preceded = other.reply(now, other.own, !other.stands, f.own).Campaigns || f.preceded
+				}
+				f.toAsk = f.toAsk[1:]
+			} else if !f.preceded && f.beginCampaign(now) {
+				f.stands, candidates = true, candidates+1
+			}
+		}
+		if candidates != 1 {
+			t.Fatalf("seed %d: %d of %d followers stand for election", seed, candidates, len(followers))
+		}
+	}
+}
+
+// TestNoCampaignDuringAVote checks that a campaign does not depose the candidate for which this member is voting.
+func TestNoCampaignDuringAVote(t *testing.T) {
+	g := newGroup(t, Config{}, "a", "b", "c")
+	n := g.follower()
+	n.stopListening()
+	n.watches.Wait()
+	if err := n.setTimeouts(raftTimeouts{follower: time.Minute}); err != nil {
+		t.Fatal(err)
+	}
+	candidate := ""
+	for id := range g.nodes {
+		if id != n.cfg.ID {
+			candidate = id
+			g.stop(id)
+		}
+	}
+	term, voting, done := n.raft.CurrentTerm(), make(chan struct{}), make(chan struct{})
+	n.raft.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool {
+		if vote, ok := o.Data.(raft.RequestVoteRequest); ok && vote.Term == term+100 {
+			close(voting)
+			time.Sleep(20 * time.Millisecond) // a slow disk
+		}
+		return false
+	}))
+	go func() {
+		defer close(done)
+		n.request(t.Context(), &raft.RequestVoteRequest{
+			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(candidate)},
+			Term:      term + 100, LastLogTerm: term + 99, LeadershipTransfer: true,
+		})
+	}()
+	<-voting
+	n.leaderMonitor.yieldUntil = time.Time{}
+	n.campaign(g.ctx(), "the old leader", n.lastHeard(), term)
+	<-done
+	if g.log.has("the old leader") {
+		t.Error("the member stood for election after its vote")
 	}
 }
 

@@ -38,7 +38,9 @@ func (n *Node) sendHeartbeats(ctx context.Context, changed <-chan struct{}) {
 			return
 		case <-changed:
 			return
-		case <-due:
+		case at := <-due:
+			n.leaderMonitor.recordDelay(time.Since(at))
+			n.adaptTimeouts()
 			n.raft.VerifyLeader() // the library reports a loss of leadership by itself
 			n.followers.releaseIfSilent(n.cfg.heartbeatInterval() * 3 / 2)
 		}

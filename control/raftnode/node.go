@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -30,6 +31,10 @@ import (
 type Node struct {
 	// proposing is locked for writing while SkipPast replaces the state, which would drop a concurrent proposal.
 	proposing sync.RWMutex
+	// reloading is held while liveConfig, the library's configuration, is changed.
+	reloading  sync.Mutex
+	liveConfig *atomic.Value
+	timeouts   raftTimeouts // only monitorLeader uses it
 
 	cfg       Config
 	raft      *raft.Raft
@@ -40,6 +45,10 @@ type Node struct {
 	transport *raft.NetworkTransport
 	peers     *peers
 	followers *followers
+	// requests passes the requests of other managers, and those of campaign, to the library.
+	requests chan raft.RPC
+	// forwarding is full while a goroutine sends to requests.
+	forwarding chan struct{}
 	// stopping is closed before Raft is shut down.
 	stopping      chan struct{}
 	looks         singleflight.Group
@@ -61,12 +70,16 @@ func Open(cfg Config) (*Node, error) {
 	}
 	n := &Node{cfg: cfg, peers: newPeers(), streams: &streams{StreamLayer: cfg.Stream}, stopping: make(chan struct{})}
 	n.leaderMonitor.minTimeout, n.leaderMonitor.startedAt = cfg.ElectionTimeout, time.Now()
+	n.requests, n.forwarding = make(chan raft.RPC), make(chan struct{}, 1)
+	n.leaderMonitor.wake = make(chan struct{}, 1)
+	n.streams.onDisconnect = n.leaderMonitor.wake
 	n.streams.refusing.Store(cfg.WasMember) // until detectLostLog
 	if err := n.open(raftLogger(cfg.Logger)); err != nil {
 		return nil, errors.Join(fmt.Errorf("open raft member %s in %s: %w", cfg.ID, cfg.Dir, err), n.close())
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	n.stopListening = stop
+	go n.forwardRequests()
 	n.watches.Go(func() { n.monitorLeader(ctx) })
 	n.watches.Go(func() { n.followSettings(ctx) })
 	return n, nil
@@ -110,12 +123,13 @@ func (n *Node) open(log hclog.Logger) error {
 	n.followers = newFollowers(n.cache, n.cfg.ElectionTimeout)
 	n.raft, err = raft.NewRaft(
 		n.cfg.raft(log), machine{fsm.New(n.cfg.Store), n.peers}, n.cache, n.log, n.log.Snapshots(),
-		transport{n.transport, n.peers, n.followers, n.stopping})
+		transport{n.transport, n.peers, n.followers, n.stopping, n.leaderMonitor.recordDelay, n.requests})
 	if err != nil {
 		return fmt.Errorf("start raft: %w", err)
 	}
 	n.raft.RegisterObserver(raft.NewObserver(nil, false, n.peers.observe))
-	return nil
+	n.liveConfig, err = liveConfig(n.raft)
+	return err
 }
 
 // privateDir creates the directory if it is missing, and makes it accessible to its owner only.

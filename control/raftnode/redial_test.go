@@ -48,7 +48,9 @@ func TestRequestsSurviveClosedConnections(t *testing.T) {
 			}
 		}
 	}()
-	from, addr := transport{here, newPeers(), newFollowers(&logCache{}, time.Second), nil}, there.LocalAddr()
+	from := transport{NetworkTransport: here, peers: newPeers(), followers: newFollowers(&logCache{}, time.Second),
+		responded: func(time.Duration) {}}
+	addr := there.LocalAddr()
 	requests := map[string]func() error{
 		"heartbeat": func() error {
 			return from.AppendEntries("b", addr, &raft.AppendEntriesRequest{Term: 1}, &raft.AppendEntriesResponse{})

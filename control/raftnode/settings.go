@@ -3,7 +3,6 @@ package raftnode
 import (
 	"context"
 	"errors"
-	"fmt"
 	"reflect"
 
 	"github.com/hashicorp/raft"
@@ -40,12 +39,10 @@ func (n *Node) followSettings(ctx context.Context) {
 // and how many snapshots are kept. Values beyond today's limits may be from an earlier version: the limits apply.
 func (n *Node) applySettings(s swarm.RaftConfig) error {
 	between := within(&api.LimitSnapshotEntries, s.SnapshotInterval)
-	reload := n.raft.ReloadableConfig()
-	reload.SnapshotThreshold = between
-	reload.TrailingLogs = max(between, within(&api.LimitSnapshotEntries, s.LogEntriesForSlowFollowers))
-	if err := n.raft.ReloadConfig(reload); err != nil {
-		return fmt.Errorf("set the snapshot interval to %d log entries: %w", between, err)
-	}
+	n.reload(func(c *raft.Config) {
+		c.SnapshotThreshold = between
+		c.TrailingLogs = max(between, within(&api.LimitSnapshotEntries, s.LogEntriesForSlowFollowers))
+	})
 	old := uint64(0)
 	if s.KeepOldSnapshots != nil {
 		old = within(&api.LimitOldSnapshots, *s.KeepOldSnapshots)
@@ -64,15 +61,12 @@ func (n *Node) shortenLog() error {
 	if first == 0 {
 		return nil
 	}
-	usual := n.raft.ReloadableConfig()
-	short := usual
-	short.TrailingLogs = n.raft.LastIndex() + 1 - first
-	if err := n.raft.ReloadConfig(short); err != nil {
-		return err
-	}
+	usual := n.raft.ReloadableConfig().TrailingLogs
+	n.reload(func(c *raft.Config) { c.TrailingLogs = n.raft.LastIndex() + 1 - first })
+	defer n.reload(func(c *raft.Config) { c.TrailingLogs = usual })
 	err := n.raft.Snapshot().Error()
 	if errors.Is(err, raft.ErrNothingNewToSnapshot) { // the next entries will bring one
 		err = nil
 	}
-	return errors.Join(err, n.raft.ReloadConfig(usual))
+	return err
 }

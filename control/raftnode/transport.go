@@ -19,6 +19,29 @@ type transport struct {
 	peers     *peers
 	followers *followers
 	closing   <-chan struct{}
+	// responded is called with the round-trip time of each heartbeat.
+	responded func(time.Duration)
+	requests  <-chan raft.RPC
+}
+
+// Consumer implements raft.Transport.
+func (t transport) Consumer() <-chan raft.RPC { return t.requests }
+
+// forwardRequests passes the requests of other managers to the library until the member stops.
+func (n *Node) forwardRequests() {
+	for {
+		select {
+		case request := <-n.transport.Consumer():
+			n.forwarding <- struct{}{}
+			select {
+			case n.requests <- request:
+			case <-n.stopping:
+			}
+			<-n.forwarding
+		case <-n.stopping:
+			return
+		}
+	}
 }
 
 // AppendEntries implements raft.Transport. It sends as many of the entries as fit into maxMessage, and leaves only
@@ -31,7 +54,11 @@ func (t transport) AppendEntries(
 		return nil
 	}
 	q.Entries = firstBytes(q.Entries, maxMessage)
+	sent := time.Now()
 	err := redial(func() error { return t.NetworkTransport.AppendEntries(id, addr, q, reply) })
+	if err == nil && isHeartbeat(q) && t.peers.answers(id) { // the first response after an outage includes its end
+		t.responded(time.Since(sent))
+	}
 	t.followers.record(id, q, err == nil && reply.Success)
 	if err != nil && !isHeartbeat(q) {
 		t.peers.awaitAnswer(id, t.closing)
@@ -75,6 +102,9 @@ type streams struct {
 	refusing atomic.Bool // Accept closes every connection at once
 	// disconnected is when an accepted connection was last closed, nil for never.
 	disconnected atomic.Pointer[time.Time]
+	onDisconnect chan<- struct{}
+	// extension is the time.Duration that is added to the deadline of each request.
+	extension atomic.Int64
 }
 
 // acceptedConn records when it is closed. The library closes a connection as soon as the other manager does.
@@ -86,6 +116,7 @@ type acceptedConn struct {
 // Close closes the connection.
 func (c acceptedConn) Close() error {
 	c.of.disconnected.Store(new(time.Now()))
+	wakeUp(c.of.onDisconnect)
 	return c.Conn.Close()
 }
 
@@ -109,5 +140,5 @@ func (s *streams) Dial(addr raft.ServerAddress, wait time.Duration) (net.Conn, e
 	if err != nil {
 		return nil, err
 	}
-	return s.Keep(conn)
+	return s.Keep(dialedConn{conn, s})
 }
