@@ -87,7 +87,7 @@ func (l *leaderMonitor) reply(now time.Time, own SuspicionRequest, follows bool,
 		return SuspicionReply{Suspects: true, Campaigns: true}
 	case own.LastIndex > q.LastIndex, own.LastIndex == q.LastIndex && follows && own.Candidate < q.Candidate:
 		// A candidate cannot stand again before Raft's long timeout. The other one's attempt makes it a follower.
-		l.invitedAt, l.campaignUntil, l.yieldUntil = now, now.Add(l.responseTimeout()), time.Time{}
+		l.invitedAt, l.campaignUntil = now, now.Add(l.responseTimeout())
 		wakeUp(l.wake)
 		return SuspicionReply{Suspects: true, Campaigns: follows}
 	}
@@ -297,8 +297,8 @@ const (
 )
 
 // failureDetector decides whether the leader has been silent for so long that it must be dead. That depends on how
-// punctual the leader and this process have been lately: it takes the minimum on idle machines, and longer where processes
-// wait for a CPU.
+// punctual the leader and this process have been lately: it takes the minimum on idle machines, and longer where
+// processes wait for a CPU.
 type failureDetector struct {
 	minTimeout time.Duration
 	// usualDelay is the longest recent delay: a silence that the leader ended itself, or a time in which this process

@@ -152,16 +152,16 @@ func TestAnEndedLeaderIsNotWaitedFor(t *testing.T) {
 	}
 }
 
-// TestConcurrentSuspicionsYieldOneCandidate lets all followers miss the leader together, and interleaves their queries
-// and campaigns at random.
+// TestConcurrentSuspicionsYieldOneCandidate lets the followers miss the leader one after another, and interleaves their
+// queries and campaigns at random. Only a longer log justifies a further candidate.
 func TestConcurrentSuspicionsYieldOneCandidate(t *testing.T) {
 	type follower struct {
 		leaderMonitor
-		own              SuspicionRequest
-		toAsk            []int
-		preceded, stands bool
+		own                        SuspicionRequest
+		toAsk                      []int
+		suspects, preceded, stands bool
 	}
-	for seed := range uint64(500) {
+	for seed := range uint64(5000) {
 		r, now := rand.New(rand.NewPCG(seed, 0)), time.Unix(1000, 0)
 		followers := make([]follower, 2+r.IntN(5))
 		var turns []int
@@ -174,20 +174,24 @@ func TestConcurrentSuspicionsYieldOneCandidate(t *testing.T) {
 			}
 		}
 		r.Shuffle(len(turns), func(i, j int) { turns[i], turns[j] = turns[j], turns[i] })
-		candidates := 0
+		longest := -1 // of the candidates' logs
 		for _, i := range turns {
 			f := &followers[i]
+			f.suspects = true
 			if len(f.toAsk) > 0 {
-				if other := &followers[f.toAsk[0]]; other != f {
+				if other := &followers[f.toAsk[0]]; other != f && other.suspects {
 					f.preceded = other.reply(now, other.own, !other.stands, f.own).Campaigns || f.preceded
 				}
 				f.toAsk = f.toAsk[1:]
 			} else if !f.preceded && f.beginCampaign(now) {
-				f.stands, candidates = true, candidates+1
+				if int(f.own.LastIndex) <= longest {
+					t.Fatalf("seed %d: follower %d splits the vote", seed, i)
+				}
+				f.stands, longest = true, int(f.own.LastIndex)
 			}
 		}
-		if candidates != 1 {
-			t.Fatalf("seed %d: %d of %d followers stand for election", seed, candidates, len(followers))
+		if longest < 0 {
+			t.Fatalf("seed %d: no follower stands for election", seed)
 		}
 	}
 }

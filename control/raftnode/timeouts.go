@@ -100,7 +100,7 @@ func (n *Node) setTimeouts(t raftTimeouts) error {
 	return nil
 }
 
-// reload changes settings that the library reads on each use. It replaces ReloadConfig, which rejects an extended lease.
+// reload changes settings that the library reads on each use. ReloadConfig would reject an extended lease.
 func (n *Node) reload(change func(*raft.Config)) {
 	n.reloading.Lock()
 	defer n.reloading.Unlock()
