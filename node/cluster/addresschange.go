@@ -83,7 +83,7 @@ func (m *State) withAddrs(chosen *State) *State {
 
 // currentAddrs returns the state with the addresses that the node must use now. See hostLinks.follow.
 func currentAddrs(state *State) (*State, error) {
-	// This runs every second, so it lists the links only if an address is missing.
+	// This runs after each change of the host's network, so it lists the links only if an address is missing.
 	missing := func(addr netip.Addr) bool {
 		has, err := rtnl.HasAddr(addr)
 		return err != nil || !has

@@ -21,6 +21,7 @@ type hostFiles struct {
 
 	mu      sync.Mutex
 	changed time.Time
+	checked time.Time
 	text    string
 	conf    resolvconf.Config
 }
@@ -29,6 +30,7 @@ type hostFiles struct {
 func (h *hostFiles) read() (conf resolvconf.Config, text string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	h.checked = time.Now()
 	info, err := os.Stat(h.path)
 	if err != nil || info.ModTime().Equal(h.changed) {
 		return h.conf, h.text
@@ -38,6 +40,20 @@ func (h *hostFiles) read() (conf resolvconf.Config, text string) {
 		h.conf = resolvconf.Parse(h.text)
 	}
 	return h.conf, h.text
+}
+
+// recentCheck is how long readRecent trusts the last check of the file. It covers the tasks of one network update.
+const recentCheck = 50 * time.Millisecond
+
+// readRecent is read for callers that run once for each task, and again within seconds.
+func (h *hostFiles) readRecent() resolvconf.Config {
+	h.mu.Lock()
+	conf, recent := h.conf, time.Since(h.checked) < recentCheck
+	h.mu.Unlock()
+	if !recent {
+		conf, _ = h.read()
+	}
+	return conf
 }
 
 // resolvedUpstreams is the file in which systemd-resolved lists the servers behind its local stub.
@@ -111,8 +127,7 @@ func (*hostFiles) Hosts() string {
 // forward to.
 func (h *hostFiles) dnsSettings(t *api.Task) server.Task {
 	own := h.ownDNS(t)
-	machine, _ := h.read()
-	ndots, _ := resolvconf.Merge(own, machine).Ndots()
+	ndots, _ := resolvconf.Merge(own, h.readRecent()).Ndots()
 	others := slices.DeleteFunc(slices.Clone(own.Servers),
 		func(a netip.Addr) bool { return a == resolvconf.NameServer })
 	return server.Task{
