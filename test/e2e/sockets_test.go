@@ -54,6 +54,7 @@ func TestSocketBalancer(t *testing.T) {
 	l := labtest.Up(t, lab.Config{Hosts: 2, Dir: "/run/shoal-sockets", Prefix: "ssck", Subnet: "10.85.0.0/24",
 		DaemonFlags: patient}, "whoami.tar")
 	w := &world{T: t, lab: l, api: l.Hosts()[0]}
+	w.create("sockets-stopped", 0, published(8291, network.TCP)) // a node without ports and tasks has no maps
 	w.eventually(15*time.Second, "the eBPF maps of an empty node", func() error { return checkEmptyMaps(l, w.api) })
 	app := w.network("sockets-net")
 	web := w.start("sockets-web", 3, attached(app), published(8290, network.TCP))

@@ -20,6 +20,7 @@ type packet struct {
 	at       time.Time
 	link     string
 	from, to netip.Addr
+	head     []byte // the beginning of the frame's payload
 }
 
 // capture records the packets that the interfaces of a namespace receive, and that keep accepts. The returned function
@@ -72,7 +73,7 @@ func readPackets(fd int, names map[int]string, keep func(packet) bool, ended <-c
 			}
 			continue
 		}
-		p, body := packet{at: time.Now(), link: names[link.Ifindex]}, frame[14:]
+		p, body := packet{at: time.Now(), link: names[link.Ifindex], head: frame[14:]}, frame[14:]
 		switch binary.BigEndian.Uint16(frame[12:]) {
 		case unix.ETH_P_IP:
 			p.from, p.to = netip.AddrFrom4([4]byte(body[12:])), netip.AddrFrom4([4]byte(body[16:]))

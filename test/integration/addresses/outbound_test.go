@@ -122,13 +122,11 @@ func (c *cluster) onlyFrom(addrs []netip.Addr, run func()) {
 	sources := map[netip.Addr]int{}
 	for _, p := range stop() {
 		sources[p.from]++
-	}
-	c.Logf("packets at the router, by source: %v", sources)
-	for source := range sources {
-		if !slices.Contains(addrs, source) {
-			c.Errorf("%d packets came from %s", sources[source], source)
+		if sources[p.from] == 1 && !slices.Contains(addrs, p.from) {
+			c.Errorf("a packet came from %s at %s: %x", p.from, p.at.Format(time.StampMilli), p.head)
 		}
 	}
+	c.Logf("packets at the router, by source: %v", sources)
 	if sources[addrs[0]] == 0 {
 		c.Errorf("no packet came from %s", addrs[0])
 	}
