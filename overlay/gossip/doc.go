@@ -9,8 +9,8 @@
 //
 // Events are fast but unreliable: they can be lost, duplicated, reordered or dropped from a full queue. A lost event
 // appears as a gap in an owner's sequence numbers or as a digest mismatch. A node compares digests with each new
-// member, and with a random member every SyncInterval. Large clusters use relay nodes (see relay.go). An idle node sends
-// little more than probes (see rounds.go).
+// member, and with a random member every SyncInterval. Large clusters use relay nodes (see relay.go). An idle node
+// sends little more than probes (see rounds.go).
 //
 // A certificate proves only that a node was admitted at some time. Config.Admit decides whether the node still belongs
 // to the cluster, and is called for each request. A rejected node is not a member, and its streams are not served. A

@@ -16,6 +16,37 @@ import (
 //go:linkname ingestPacket github.com/hashicorp/memberlist.(*Memberlist).ingestPacket
 func ingestPacket(m *memberlist.Memberlist, packet []byte, from net.Addr, received time.Time)
 
+// packetReader is a socket that can read packets more cheaply than with ReadFrom.
+type packetReader interface {
+	// readEach calls receive for each packet, until that returns false or the socket fails. It reuses the buffers.
+	readEach(receive func(packet []byte, from net.Addr) (more bool)) error
+}
+
+func readEach(socket net.PacketConn, receive func(packet []byte, from net.Addr) (more bool)) error {
+	if r, ok := socket.(packetReader); ok {
+		return r.readEach(receive)
+	}
+	for buffer := make([]byte, packetBytesMax); ; {
+		n, from, err := socket.ReadFrom(buffer)
+		if err != nil || !receive(buffer[:n], from) {
+			return err
+		}
+	}
+}
+
+func (t *transport) readPackets() {
+	defer t.wg.Done()
+	for t.ctx.Err() == nil {
+		err := readEach(t.packets, func(packet []byte, from net.Addr) bool {
+			if len(packet) > 0 {
+				t.receive(packet, from)
+			}
+			return t.ctx.Err() == nil
+		})
+		t.pause(err, "failed to read a gossip packet")
+	}
+}
+
 // receive passes a packet to memberlist. The caller may reuse the packet's buffer.
 func (t *transport) receive(packet []byte, from net.Addr) {
 	if m, isProbe := t.memberlist.Load(), t.notePacket(packet); m != nil && isProbe {

@@ -2,9 +2,12 @@ package gossip
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -79,19 +82,33 @@ func TestUDPSocketKeepsAddressesAndEndsWhenClosed(t *testing.T) {
 			return c
 		}
 		a, b := listen(), listen()
-		_, err := a.WriteTo([]byte("probe"), b.LocalAddr())
-		must(t, err)
-		packet := make([]byte, 16)
-		n, from, err := b.ReadFrom(packet)
-		if err != nil || string(packet[:n]) != "probe" || from.String() != a.LocalAddr().String() {
-			t.Errorf("%s: read %q from %s: %v", ip, packet[:n], from, err)
-		}
 		if _, err := a.WriteTo(make([]byte, 1<<16), b.LocalAddr()); err == nil {
 			t.Errorf("%s: sent an oversized packet", ip)
 		}
-		go b.Close()
-		if _, _, err := b.ReadFrom(packet); err == nil {
-			t.Errorf("%s: read from a closed socket", ip)
+		received, ended := make(chan string), make(chan error)
+		go func() {
+			ended <- readEach(b, func(packet []byte, from net.Addr) bool {
+				received <- fmt.Sprint(string(packet), from)
+				return true
+			})
+		}()
+		for round := range 200 { // bursts arrive while the reader waits, and while it processes a packet
+			burst := 1 + round%5
+			for i := range burst {
+				_, err := a.WriteTo(fmt.Append(nil, i), b.LocalAddr())
+				must(t, err)
+			}
+			var got, want []string
+			for i := range burst {
+				got, want = append(got, <-received), append(want, fmt.Sprint(strconv.Itoa(i), a.LocalAddr()))
+			}
+			if slices.Sort(got); !slices.Equal(got, want) {
+				t.Fatalf("received %q, want %q", got, want)
+			}
+		}
+		must(t, b.Close())
+		if err := <-ended; !errors.Is(err, net.ErrClosed) {
+			t.Errorf("%s: reading ended with %v", ip, err)
 		}
 	}
 }

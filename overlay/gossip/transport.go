@@ -199,21 +199,6 @@ func (t *transport) Shutdown() error {
 	return err
 }
 
-func (t *transport) readPackets() {
-	defer t.wg.Done()
-	buf := make([]byte, packetBytesMax)
-	for t.ctx.Err() == nil {
-		n, from, err := t.packets.ReadFrom(buf)
-		if err != nil {
-			t.pause(err, "failed to read a gossip packet")
-			continue
-		}
-		if n > 0 {
-			t.receive(buf[:n], from)
-		}
-	}
-}
-
 // errorPause prevents a busy loop while a socket fails immediately.
 const errorPause = 20 * time.Millisecond
 

@@ -2,7 +2,6 @@ package gossip
 
 import (
 	"encoding/binary"
-	"fmt"
 	"net"
 	"net/netip"
 	"syscall"
@@ -38,18 +37,48 @@ func (c rawUDP) ip(s *sockaddr) []byte {
 	return s[unsafe.Offsetof(unix.RawSockaddrInet6{}.Addr):][:net.IPv6len]
 }
 
-// ReadFrom implements net.PacketConn.
-func (c rawUDP) ReadFrom(b []byte) (int, net.Addr, error) {
-	var from sockaddr
-	n, err := retry(c.raw.Read, func(fd uintptr) (uintptr, uintptr, syscall.Errno) {
-		size := uint32(len(from))
-		return unix.RawSyscall6(unix.SYS_RECVFROM, fd, uintptr(unsafe.Pointer(unsafe.SliceData(b))), uintptr(len(b)), 0,
-			uintptr(unsafe.Pointer(&from)), uintptr(unsafe.Pointer(&size)))
-	})
-	if err != nil {
-		return 0, nil, fmt.Errorf("read a UDP packet: %w", err)
+// message is struct mmsghdr of recvmmsg(2).
+type message struct {
+	header unix.Msghdr
+	length uint32
+}
+
+// readEach implements packetReader. It requests two packets in each call. Receiving fewer shows that the socket is
+// empty, which saves the call that would fail with EAGAIN.
+func (c rawUDP) readEach(receive func(packet []byte, from net.Addr) (more bool)) error {
+	var messages [2]message
+	var senders [len(messages)]sockaddr
+	var buffers [len(messages)][]byte
+	for i := range messages {
+		buffers[i] = make([]byte, packetBytesMax)
+		messages[i].header = unix.Msghdr{Name: &senders[i][0], Iov: &unix.Iovec{Base: &buffers[i][0]}, Iovlen: 1}
+		messages[i].header.Iov.SetLen(packetBytesMax)
 	}
-	return n, &net.UDPAddr{IP: c.ip(&from), Port: int(binary.BigEndian.Uint16(from[2:]))}, nil
+	var errno syscall.Errno
+	// Read calls the function again after each new packet, including a packet that arrived during the previous call.
+	err := c.raw.Read(func(fd uintptr) (done bool) {
+		for n := uintptr(len(messages)); n == uintptr(len(messages)); {
+			for i := range messages {
+				messages[i].header.Namelen = unix.SizeofSockaddrInet6
+			}
+			n, _, errno = unix.RawSyscall6(unix.SYS_RECVMMSG, fd, uintptr(unsafe.Pointer(&messages)), n, 0, 0, 0)
+			if errno != 0 {
+				return errno != unix.EAGAIN
+			}
+			for i := range n {
+				from := senders[i]
+				sender := &net.UDPAddr{IP: c.ip(&from), Port: int(binary.BigEndian.Uint16(from[2:]))}
+				if !receive(buffers[i][:messages[i].length], sender) {
+					return true
+				}
+			}
+		}
+		return false
+	})
+	if err == nil && errno != 0 {
+		return errno
+	}
+	return err
 }
 
 // WriteTo implements net.PacketConn. Its errors have the type that memberlist treats as a failure of the peer.
@@ -66,26 +95,17 @@ func (c rawUDP) WriteTo(b []byte, addr net.Addr) (int, error) {
 	binary.NativeEndian.PutUint16(to[:], family)
 	binary.BigEndian.PutUint16(to[2:], uint16(target.Port))
 	copy(c.ip(&to), ip)
-	n, err := retry(c.raw.Write, func(fd uintptr) (uintptr, uintptr, syscall.Errno) {
-		return unix.RawSyscall6(unix.SYS_SENDTO, fd, uintptr(unsafe.Pointer(unsafe.SliceData(b))), uintptr(len(b)), 0,
-			uintptr(unsafe.Pointer(&to)), uintptr(len(to)))
-	})
-	if err != nil {
-		return 0, &net.OpError{Op: "write", Net: "udp", Source: c.LocalAddr(), Addr: addr, Err: err}
-	}
-	return n, nil
-}
-
-// retry repeats a system call whenever the socket becomes ready, until the call no longer fails with EAGAIN.
-func retry(whenReady func(func(uintptr) bool) error, call func(fd uintptr) (_, _ uintptr, _ syscall.Errno)) (int, error) {
-	var n uintptr
 	var errno syscall.Errno
-	err := whenReady(func(fd uintptr) bool {
-		n, _, errno = call(fd)
+	err := c.raw.Write(func(fd uintptr) (done bool) {
+		_, _, errno = unix.RawSyscall6(unix.SYS_SENDTO, fd, uintptr(unsafe.Pointer(unsafe.SliceData(b))),
+			uintptr(len(b)), 0, uintptr(unsafe.Pointer(&to)), uintptr(len(to)))
 		return errno != unix.EAGAIN
 	})
 	if err == nil && errno != 0 {
 		err = errno
 	}
-	return int(n), err
+	if err != nil {
+		return 0, &net.OpError{Op: "write", Net: "udp", Source: c.LocalAddr(), Addr: addr, Err: err}
+	}
+	return len(b), nil
 }
