@@ -113,7 +113,7 @@ func (c *Client) sendReports(
 	source Source,
 	raised <-chan struct{},
 ) error {
-	var described api.NodeReport                            // the last description that the leader has accepted
+	var described api.NodeReport                              // the last description that the leader has accepted
 	due := time.NewTimer(c.nextHeartbeat(time.Now(), period)) // the process wakes for the heartbeat anyway
 	defer due.Stop()
 	tasks := source.All()

@@ -18,7 +18,7 @@ const (
 	maxInventoryPaths = 1000
 	maxInventoryBytes = 32 << 10
 	// inventoryLifetime bounds the age of a scan, because inotify reports neither mounts nor the targets of links.
-	inventoryLifetime = time.Minute
+	inventoryLifetime = 10 * time.Minute
 	// unwatchedLifetime applies instead if inotify has failed, for example at the limit of its instances.
 	unwatchedLifetime = 2 * time.Second
 )

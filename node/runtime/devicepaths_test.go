@@ -24,7 +24,8 @@ func TestDeviceInventoryScansOnlyAfterChanges(t *testing.T) {
 			_ = os.MkdirAll(parent, 0o700)
 			_ = os.Symlink(os.DevNull, path)
 		}
-		got, want := slices.Sorted(slices.Values(inventory.Paths())), FindDevices(dir, func(string) bool { return true })
+		got := slices.Sorted(slices.Values(inventory.Paths()))
+		want := FindDevices(dir, func(string) bool { return true })
 		if slices.Sort(want); !slices.Equal(got, want) {
 			t.Fatalf("the inventory is %q, want %q", got, want)
 		}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"sync"
 
 	"golang.org/x/sys/unix"
 )
@@ -54,11 +55,18 @@ func open(path string) (*Handle, error) {
 // Identify returns the id of the namespace that is at path now. It returns false if there is none.
 func Identify(path string) (ID, bool) {
 	var stat unix.Stat_t
-	if !Exists(path) || unix.Stat(path, &stat) != nil {
+	if unix.Stat(path, &stat) != nil || stat.Dev != nsfsDevice() && !Exists(path) {
 		return ID{}, false
 	}
 	return ID{stat.Dev, stat.Ino}, true
 }
+
+// nsfsDevice returns the device number that all namespaces share, or 0 if /proc is missing.
+var nsfsDevice = sync.OnceValue(func() uint64 {
+	var stat unix.Stat_t
+	_ = unix.Stat("/proc/self/ns/net", &stat) // Identify then calls Exists
+	return stat.Dev
+})
 
 // Fd returns the namespace's file descriptor, valid until Close.
 func (h *Handle) Fd() int { return int(h.file.Fd()) }
