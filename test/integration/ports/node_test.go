@@ -247,8 +247,8 @@ func (n node) start() {
 	n.sync()
 }
 
-// sync waits until the kernel has all that the test has changed.
-func (n node) sync() {
+// awaitStep waits for a step that starts after this call.
+func (n node) awaitStep() {
 	n.Helper()
 	want := n.revision.Add(1)
 	n.syncer.Trigger()
@@ -258,6 +258,21 @@ func (n node) sync() {
 		}
 		return nil
 	})
+}
+
+// sync waits until the kernel has all that the test has changed.
+func (n node) sync() {
+	n.Helper()
+	n.awaitStep()
+	if out := n.syncer.Desired(); len(out.Overlay.Sandboxes)+len(out.Firewalls[0].PortMappings) > 0 {
+		n.eventually("the first programs are loaded", func() error {
+			if n.programs.NeedsPreload(fastpath.Desired{Desired: out.Overlay}) {
+				return errors.New("not yet")
+			}
+			return nil
+		})
+		n.awaitStep()
+	}
 	n.must(n.programs.Attach(context.Background())) // a test's context has ended when it cleans up
 	if why, _ := n.syncer.FastPathLimits(); why != "" {
 		n.Fatal(why)
