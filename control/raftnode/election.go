@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Raft itself replaces a leader after a silence that must be long: a manager without processor time for half a
+// Raft itself replaces a leader after a silence that must be long: a manager without CPU time for half a
 // second is not dead, and an election adds load to machines that are busy already. To replace a dead leader sooner,
 // followers compare its silence with the usual one, ask the other managers, and stand for election when a majority of
 // the managers misses the leader.

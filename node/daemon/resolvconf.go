@@ -45,7 +45,7 @@ func (h *hostFiles) read() (conf resolvconf.Config, text string) {
 // recentCheck is how long readRecent trusts the last check of the file. It covers the tasks of one network update.
 const recentCheck = 50 * time.Millisecond
 
-// readRecent is read for callers that run once for each task, and again within seconds.
+// readRecent returns the file's settings without checking the file again for each task of a network update.
 func (h *hostFiles) readRecent() resolvconf.Config {
 	h.mu.Lock()
 	conf, recent := h.conf, time.Since(h.checked) < recentCheck

@@ -32,8 +32,8 @@ type HostRules interface {
 	HasLegacy() bool
 }
 
-// hostRulesResync is the shortest time after which the host's rules are read although no change was reported, because
-// the kernel does not report changes of iptables-legacy. Every fifth full step then reads them.
+// hostRulesResync is the shortest time between two checks for iptables-legacy, whose changes the kernel does not
+// report. It is below ten seconds so that every fifth full step checks.
 const hostRulesResync = 9 * time.Second
 
 // hostRules is what the syncer knows of the rules of other programs. Only the step uses the first five.

@@ -82,7 +82,7 @@ type Datapath struct {
 // loaded contains the maps and programs that the process has loaded.
 type loaded struct {
 	spec         *ebpf.CollectionSpec
-	maps         *bpfMaps        // nil until the programs are first needed
+	maps         *bpfMaps        // nil until eBPF programs are first needed
 	silence      *ringbuf.Reader // open while maps is
 	tcx          bool            // programs are attached with tcx instead of tc filters
 	hasConntrack bool            // the kernel has the conntrack kfuncs
