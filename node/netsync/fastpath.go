@@ -120,8 +120,7 @@ func (s *Syncer) applyFastPath(ctx context.Context, out plan.Output) error {
 	s.current.fastPathErr = err
 	s.current.Unlock()
 	if err != nil {
-		s.cfg.Report("fast path", []api.Condition{{Code: problem.NetworkSlow, Object: "fast path",
-			Message: "networks are slower than they could be: " + err.Error()}})
+		s.reportSlowPath(err.Error())
 		if !errors.Is(err, fastpath.ErrStuck) {
 			return nil
 		}
@@ -174,7 +173,7 @@ func (s *Syncer) attachPrograms(ctx context.Context) {
 	for {
 		select {
 		case d := <-s.preloads:
-			s.cfg.FastPath.Preload(d)
+			s.preload(d)
 			s.reapplyFastPath(ctx)
 			continue
 		case <-s.newLinks:
@@ -188,6 +187,29 @@ func (s *Syncer) attachPrograms(ctx context.Context) {
 			s.reapplyFastPath(ctx)
 		}
 	}
+}
+
+// preloadOverdue is about 300 times what the first programs take on an idle server.
+const preloadOverdue = time.Minute
+
+// preload loads the first programs, and reports a load that is overdue. The next Apply replaces that report.
+func (s *Syncer) preload(d fastpath.Desired) {
+	loaded := make(chan struct{})
+	go func() {
+		defer close(loaded)
+		s.cfg.FastPath.Preload(d)
+	}()
+	select {
+	case <-loaded:
+	case <-time.After(preloadOverdue):
+		s.reportSlowPath("the kernel has been loading the eBPF programs for more than a minute")
+		<-loaded
+	}
+}
+
+func (s *Syncer) reportSlowPath(cause string) {
+	s.cfg.Report("fast path", []api.Condition{{Code: problem.NetworkSlow, Object: "fast path",
+		Message: "networks are slower than they could be: " + cause}})
 }
 
 // reapplyFastPath starts a step that attaches all programs.

@@ -6,10 +6,13 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"shoal/control/api"
+	"shoal/control/api/problem"
 	"shoal/node/plan"
 	"shoal/overlay/endpoint"
 	"shoal/overlay/fastpath"
@@ -157,5 +160,33 @@ func TestProgramsLoadForTheFirstTaskWithoutDelayingIt(t *testing.T) {
 		if !isClosed(fast.applied) {
 			t.Error("the loaded programs were not attached")
 		}
+	})
+}
+
+func TestOverdueLoadIsReportedUntilItEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBed(t)
+		fast := &slowLoader{loading: make(chan struct{}), loaded: make(chan struct{}), applied: make(chan struct{})}
+		var reported atomic.Bool
+		b.cfg.FastPath = fast
+		b.cfg.Report = func(check string, found []api.Condition) {
+			if check == "fast path" {
+				reported.Store(len(found) == 1 && found[0].Code == problem.NetworkSlow)
+			}
+		}
+		go b.Run(t.Context())
+		if _, err := b.Connect(t.Context(), aTask("t1", "10.0.1.3/24")); err != nil {
+			t.Error(err)
+		}
+		expectAfter := func(d time.Duration, want bool, state string) {
+			time.Sleep(d)
+			if reported.Load() != want {
+				t.Errorf("a load that %s: reported is %t", state, !want)
+			}
+		}
+		expectAfter(preloadOverdue-time.Second, false, "is in time")
+		expectAfter(time.Hour, true, "hangs")
+		close(fast.loaded)
+		expectAfter(time.Second, false, "has ended")
 	})
 }
