@@ -1,7 +1,6 @@
 package daemon
 
 import (
-	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,7 +15,7 @@ import (
 // directories do not exist, so the kernel cannot watch them.
 const extensionScan = 5 * time.Second
 
-// extensions is the result of the last search for plugins, drivers, devices and DNS servers.
+// extensions is the result of the last search for plugins, drivers and devices.
 type extensions struct {
 	// outdated requests a search before due.
 	outdated atomic.Bool
@@ -26,8 +25,6 @@ type extensions struct {
 	volumes []string
 	csi     swarm.NodeDescription
 	devices []string
-	// dnsServers are the host's servers for the tasks of other nodes.
-	dnsServers []netip.Addr
 }
 
 // describeExtensions adds the volume plugins, CSI drivers and CDI devices to the node's description.
@@ -42,7 +39,7 @@ func (d *Daemon) describeExtensions(node swarm.NodeDescription) swarm.NodeDescri
 		if hasPlugins { // nothing announces that a plugin has become ready
 			e.due = now
 		}
-		e.csi, e.dnsServers = swarm.NodeDescription{}, d.files.upstreams()
+		e.csi = swarm.NodeDescription{}
 		d.clusterVolumes.Describe(&e.csi)
 		if d.host.Devices != nil {
 			e.devices = d.host.Devices()
@@ -56,11 +53,4 @@ func (d *Daemon) describeExtensions(node swarm.NodeDescription) swarm.NodeDescri
 		node = api.WithDevices(node, e.devices)
 	}
 	return node
-}
-
-// lastDNSServers returns the DNS servers as of the last call of describeExtensions.
-func (e *extensions) lastDNSServers() []netip.Addr {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return e.dnsServers
 }

@@ -93,7 +93,7 @@ func New(cfg Config, host Host) *Daemon {
 	cfg.complete()
 	d := &Daemon{
 		cfg: cfg, host: host, capabilities: newCapabilities(host.Balancer),
-		files: &hostFiles{path: cfg.ResolvConf, dns: cfg.DNS},
+		files: newHostFiles(cfg.ResolvConf, cfg.DNS),
 	}
 	d.cluster = cluster.New(cluster.Config{
 		StateDir: cfg.StateDir, Hostname: cfg.Hostname, AdvertiseAddr: cfg.AdvertiseAddr, Election: cfg.Election,

@@ -167,7 +167,7 @@ func (n *member) Describe(r *api.NodeReport) {
 		r.Addresses = n.candidate.Report()
 	}
 	r.Paths, r.OutdatedVolumes = n.agent.Paths(), n.agent.OutdatedVolumes()
-	r.LAN, r.DNSServers = n.Syncer().LANReport(), n.d.extensions.lastDNSServers()
+	r.LAN, r.DNSServers = n.Syncer().LANReport(), n.d.files.upstreams()
 	if n.d.host.DevicePaths != nil {
 		r.DevicePaths = n.d.host.DevicePaths()
 	}

@@ -14,10 +14,20 @@ import (
 	"shoal/node/resolver"
 )
 
-// hostFiles implements agent.HostFiles. It caches the host's resolv.conf until the file changes.
+// hostFiles implements agent.HostFiles.
 type hostFiles struct {
-	path string            // of the host's resolv.conf
-	dns  resolvconf.Config // replaces the file's settings for tasks without DNS settings of their own
+	resolvFile                   // the host's resolv.conf
+	resolved   resolvFile        // the file resolvedUpstreams
+	dns        resolvconf.Config // replaces the file's settings for tasks without DNS settings of their own
+}
+
+func newHostFiles(resolvConf string, dns resolvconf.Config) *hostFiles {
+	return &hostFiles{resolvFile: resolvFile{path: resolvConf}, resolved: resolvFile{path: resolvedUpstreams}, dns: dns}
+}
+
+// resolvFile caches a file in the format of resolv.conf until the file changes.
+type resolvFile struct {
+	path string
 
 	mu      sync.Mutex
 	changed time.Time
@@ -27,7 +37,7 @@ type hostFiles struct {
 }
 
 // read returns the file's content. If the file cannot be read, it returns the last content.
-func (h *hostFiles) read() (conf resolvconf.Config, text string) {
+func (h *resolvFile) read() (conf resolvconf.Config, text string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.checked = time.Now()
@@ -42,13 +52,18 @@ func (h *hostFiles) read() (conf resolvconf.Config, text string) {
 	return h.conf, h.text
 }
 
-// recentCheck is how long readRecent trusts the last check of the file. It covers the tasks of one network update.
-const recentCheck = 50 * time.Millisecond
+// How long a caller trusts the last check of the file.
+const (
+	// maxAgeForTasks covers the tasks of one network update.
+	maxAgeForTasks = 50 * time.Millisecond
+	// maxAgeForReports covers several heartbeats.
+	maxAgeForReports = 5 * time.Second
+)
 
-// readRecent returns the file's settings without checking the file again for each task of a network update.
-func (h *hostFiles) readRecent() resolvconf.Config {
+// readRecent returns the file's settings. It checks the file only if the last check is older than maxAge.
+func (h *resolvFile) readRecent(maxAge time.Duration) resolvconf.Config {
 	h.mu.Lock()
-	conf, recent := h.conf, time.Since(h.checked) < recentCheck
+	conf, recent := h.conf, time.Since(h.checked) < maxAge
 	h.mu.Unlock()
 	if !recent {
 		conf, _ = h.read()
@@ -61,10 +76,10 @@ const resolvedUpstreams = "/run/systemd/resolve/resolv.conf"
 
 // upstreams returns the host's DNS servers that the tasks of other nodes can reach through this node.
 func (h *hostFiles) upstreams() (out []netip.Addr) {
-	conf, _ := h.read()
+	conf := h.readRecent(maxAgeForReports)
 	if slices.Contains(conf.Servers, netip.AddrFrom4([4]byte{127, 0, 0, 53})) {
-		if raw, err := os.ReadFile(resolvedUpstreams); err == nil {
-			conf = resolvconf.Parse(string(raw))
+		if behind := h.resolved.readRecent(maxAgeForReports); len(behind.Servers) > 0 {
+			conf = behind
 		}
 	}
 	for _, server := range conf.Targets() {
@@ -127,7 +142,7 @@ func (*hostFiles) Hosts() string {
 // forward to.
 func (h *hostFiles) dnsSettings(t *api.Task) server.Task {
 	own := h.ownDNS(t)
-	ndots, _ := resolvconf.Merge(own, h.readRecent()).Ndots()
+	ndots, _ := resolvconf.Merge(own, h.readRecent(maxAgeForTasks)).Ndots()
 	others := slices.DeleteFunc(slices.Clone(own.Servers),
 		func(a netip.Addr) bool { return a == resolvconf.NameServer })
 	return server.Task{

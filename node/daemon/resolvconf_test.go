@@ -50,7 +50,7 @@ func TestResolvConf(t *testing.T) {
 			"search node.example\noptions ndots:0\n", server.Task{NoMachineServers: true}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			h := &hostFiles{path: path, dns: tt.given}
+			h := newHostFiles(path, tt.given)
 			task := &api.Task{}
 			task.Spec.ContainerSpec = &swarm.ContainerSpec{DNSConfig: tt.dns}
 			if got := h.ResolvConf(task); got != "nameserver 127.0.0.11\n"+tt.file {
@@ -61,7 +61,7 @@ func TestResolvConf(t *testing.T) {
 			}
 		})
 	}
-	h := &hostFiles{path: path + " that is not there"}
+	h := newHostFiles(path + " that is not there", resolvconf.Config{})
 	if got := h.ResolvConf(&api.Task{}); got != "nameserver 127.0.0.11\noptions ndots:0\n" {
 		t.Errorf("without a file and a container: %q", got)
 	}
@@ -74,7 +74,7 @@ func TestResolvConfInTheNodesOwnNetwork(t *testing.T) {
 	if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	h := &hostFiles{path: path}
+	h := newHostFiles(path, resolvconf.Config{})
 	task := &api.Task{}
 	task.NetworksAttachments = []swarm.NetworkAttachment{{Network: api.PredefinedNetwork(api.NetworkHost).Network}}
 	task.Spec.ContainerSpec = &swarm.ContainerSpec{}
@@ -84,5 +84,29 @@ func TestResolvConfInTheNodesOwnNetwork(t *testing.T) {
 	task.Spec.ContainerSpec.DNSConfig = &swarm.DNSConfig{Nameservers: []netip.Addr{netip.MustParseAddr("192.0.2.2")}}
 	if got := h.ResolvConf(task); got != "nameserver 192.0.2.2\nsearch corp.example\noptions edns0 trust-ad\n" {
 		t.Errorf("with a server of its own: %q", got)
+	}
+}
+
+func TestUpstreamsAreTheServersBehindSystemdResolved(t *testing.T) {
+	const stub, behind = "nameserver 127.0.0.53\n", "nameserver 192.0.2.53\nnameserver 127.0.0.1\n"
+	for name, tt := range map[string]struct {
+		host, resolved string
+		want           []netip.Addr
+	}{
+		"own server":      {"nameserver 192.0.2.1\n", behind, []netip.Addr{netip.MustParseAddr("192.0.2.1")}},
+		"stub":            {stub, behind, []netip.Addr{netip.MustParseAddr("192.0.2.53")}},
+		"stub, no server": {stub, "", nil},
+	} {
+		dir := t.TempDir()
+		h := newHostFiles(filepath.Join(dir, "host"), resolvconf.Config{})
+		h.resolved.path = filepath.Join(dir, "resolved")
+		for path, text := range map[string]string{h.path: tt.host, h.resolved.path: tt.resolved} {
+			if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got := h.upstreams(); !reflect.DeepEqual(got, tt.want) {
+			t.Errorf("%s: got %v, want %v", name, got, tt.want)
+		}
 	}
 }
