@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"shoal/internal/wait"
 )
 
 // Raft itself replaces a leader after a silence that must be long: a manager without CPU time for half a
@@ -88,7 +90,7 @@ func (l *leaderMonitor) reply(now time.Time, own SuspicionRequest, follows bool,
 	case own.LastIndex > q.LastIndex, own.LastIndex == q.LastIndex && follows && own.Candidate < q.Candidate:
 		// A candidate cannot stand again before Raft's long timeout. The other one's attempt makes it a follower.
 		l.invitedAt, l.campaignUntil = now, now.Add(l.responseTimeout())
-		wakeUp(l.wake)
+		wait.Wake(l.wake)
 		return SuspicionReply{Suspects: true, Campaigns: follows}
 	}
 	l.yieldUntil = now.Add(l.responseTimeout())
@@ -136,13 +138,6 @@ func (n *Node) monitorLeader(ctx context.Context) {
 		case <-n.leaderMonitor.wake:
 		case <-timer.C:
 		}
-	}
-}
-
-func wakeUp(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"shoal/control/rpc"
+	"shoal/internal/wait"
 )
 
 // transport sends a member that is away one message with log entries, and the next when the member answers heartbeats
@@ -116,7 +117,7 @@ type acceptedConn struct {
 // Close closes the connection.
 func (c acceptedConn) Close() error {
 	c.of.disconnected.Store(new(time.Now()))
-	wakeUp(c.of.onDisconnect)
+	wait.Wake(c.of.onDisconnect)
 	return c.Conn.Close()
 }
 

@@ -21,6 +21,15 @@ func Sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
+// Wake wakes the goroutine that receives from c, which must have a buffer of one. It never blocks, and repeated calls
+// cause one wakeup.
+func Wake(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
 // ClockCheck is the longest sleep of a loop that waits for a time of day or a date. Timers do not notice when the clock
 // is set or the machine is suspended.
 const ClockCheck = 10 * time.Second

@@ -9,6 +9,8 @@ import (
 	"sync"
 
 	"github.com/hashicorp/memberlist"
+
+	"shoal/internal/wait"
 )
 
 const (
@@ -71,7 +73,7 @@ func (d *admission) NotifyAlive(peer *memberlist.Node) error {
 	if _, noted := d.refusedAddrs[peer.Name]; noted || len(d.refusedAddrs) < refusedMax {
 		d.refusedAddrs[peer.Name] = net.JoinHostPort(peer.Addr.String(), strconv.Itoa(int(peer.Port)))
 	}
-	wakeUp(d.missing)
+	wait.Wake(d.missing)
 	return err
 }
 

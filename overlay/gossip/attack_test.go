@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"shoal/internal/wait"
 	"shoal/overlay/endpoint"
 	"shoal/test/framework/stall"
 )
@@ -128,7 +129,7 @@ func TestWhatAnOldNodeSaysIsAskedFor(t *testing.T) {
 		len(reader.Stats().Refused) > 0 {
 		t.Errorf("behind %v, refused %v", behind, reader.Stats().Refused)
 	}
-	wakeUp(reader.gapKick)
+	wait.Wake(reader.gapKick)
 	eventually(t, 5*time.Second, "the owner has said that there is no more",
 		func() bool { return len(reader.table.IncompleteOwners()) == 0 })
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"shoal/internal/roundtrip"
+	"shoal/internal/wait"
 )
 
 // memberlist has one probe timeout for all members, and its configuration must not change while it runs. However, it
@@ -147,7 +148,7 @@ func (g *Gossip) sendProbe(to memberlist.Address, probe []byte) []byte {
 func (g *Gossip) answerProbe(w io.Writer, probe []byte) error {
 	own, other := net.Pipe()
 	defer own.Close()
-	wakeUp(g.net.contacted)
+	wait.Wake(g.net.contacted)
 	select {
 	case g.net.streamCh <- other: // memberlist closes it within StreamTimeout
 	case <-g.ctx.Done():

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/hashicorp/serf/serf"
 
+	"shoal/internal/wait"
 	"shoal/overlay/endpoint"
 )
 
@@ -152,7 +153,7 @@ func Start(cfg Config) (*Gossip, error) {
 	} {
 		g.wg.Go(loop)
 	}
-	wakeUp(g.membersKick)
+	wait.Wake(g.membersKick)
 	return g, nil
 }
 
@@ -293,7 +294,7 @@ func (g *Gossip) handle(ev serf.Event) {
 			}
 			g.mu.Unlock()
 		}
-		wakeUp(g.membersKick)
+		wait.Wake(g.membersKick)
 	case serf.UserEvent:
 		g.stats.eventsIn.Add(1)
 		g.handleUserEvent(ev)
@@ -330,7 +331,7 @@ func (g *Gossip) handleUserEvent(ev serf.UserEvent) {
 		g.stats.corrupt.Add(1)
 		return
 	}
-	wakeUp(g.gapKick)
+	wait.Wake(g.gapKick)
 }
 
 func (g *Gossip) handleDelta(payload []byte) error {
@@ -386,16 +387,9 @@ func (g *Gossip) merged(news []endpoint.Record) {
 	defer g.mu.Unlock()
 	for _, r := range news {
 		if _, ok := g.alive[r.Owner]; !ok {
-			wakeUp(g.membersKick)
+			wait.Wake(g.membersKick)
 			return
 		}
-	}
-}
-
-func wakeUp(ch chan struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
 	}
 }
 

@@ -6,6 +6,8 @@ import (
 	"sync"
 
 	"github.com/hashicorp/serf/serf"
+
+	"shoal/internal/wait"
 )
 
 // lazySerf starts Serf when the node first contacts another node, or is contacted. Serf's probe timer cannot be
@@ -85,5 +87,5 @@ func (g *Gossip) startSerfOnContact() {
 	} else if !errors.Is(err, errShutDown) {
 		g.cfg.Logger.Error("failed to start gossip with the other nodes", "error", err)
 	}
-	wakeUp(g.joinKick)
+	wait.Wake(g.joinKick)
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/hashicorp/serf/serf"
 
+	"shoal/internal/wait"
 	"shoal/overlay/endpoint"
 )
 
@@ -100,7 +101,7 @@ func (g *Gossip) membersLoop() {
 			news = next
 		}
 		if marked || changed {
-			wakeUp(g.admission.missing)
+			wait.Wake(g.admission.missing)
 		}
 		if (marked || changed) && g.cfg.MembersChanged != nil {
 			g.cfg.MembersChanged()
@@ -187,7 +188,7 @@ func (g *Gossip) expireUnseenOwners() {
 	g.mu.Lock()
 	clear(g.unseenOwners)
 	g.mu.Unlock()
-	wakeUp(g.membersKick)
+	wait.Wake(g.membersKick)
 }
 
 // others returns the addresses of the live members except the own node, by node id.
@@ -211,7 +212,7 @@ func (g *Gossip) syncNewMembers() {
 		}
 		// In a large cluster, gapLoop gets the records of a newcomer, unless this node is one itself.
 		if len(g.group) > 0 && g.table.Hint(id, endpoint.Position{Epoch: g.epochs[id], Seq: 1}) && g.hasCompared() {
-			wakeUp(g.gapKick)
+			wait.Wake(g.gapKick)
 		} else if len(met) < initialSyncMax {
 			met = append(met, id)
 		}
@@ -219,7 +220,7 @@ func (g *Gossip) syncNewMembers() {
 	clear(g.initialSync)
 	g.mu.Unlock()
 	for _, id := range met {
-		g.wg.Go(func() { g.syncAbout(id); wakeUp(g.gapKick) })
+		g.wg.Go(func() { g.syncAbout(id); wait.Wake(g.gapKick) })
 	}
 }
 
@@ -245,7 +246,7 @@ func (g *Gossip) Join(addrs []string) {
 		}
 	}
 	g.mu.Unlock()
-	wakeUp(g.joinKick)
+	wait.Wake(g.joinKick)
 }
 
 // rejoinLoop joins while no member is alive, and sometimes tries a failed member. So the two sides of a partition
@@ -357,7 +358,7 @@ func (g *Gossip) joinAll(addrs []string) {
 		g.stats.joinsFailed.Add(1)
 		g.cfg.Logger.Debug("failed to join gossip", "error", err)
 	}
-	wakeUp(g.membersKick)
+	wait.Wake(g.membersKick)
 }
 
 func (g *Gossip) joinOne(addr string) error {
@@ -387,7 +388,7 @@ func (g *Gossip) Forget(ctx context.Context, nodeID string) error {
 	delete(g.seeds, gone)
 	delete(g.known, nodeID)
 	g.mu.Unlock()
-	wakeUp(g.membersKick)
+	wait.Wake(g.membersKick)
 	done := make(chan error, 1)
 	g.wg.Go(func() { done <- g.broadcast(func(s *serf.Serf) error { return s.RemoveFailedNodePrune(nodeID) }) })
 	select {

@@ -9,6 +9,8 @@ import (
 	_ "unsafe" // for go:linkname
 
 	"github.com/hashicorp/memberlist"
+
+	"shoal/internal/wait"
 )
 
 // ingestPacket processes a packet as if memberlist had read it from the transport's channel. See ADR 45.
@@ -53,7 +55,7 @@ func (t *transport) receive(packet []byte, from net.Addr) {
 		ingestPacket(m, packet, from, time.Now()) // the channel would wake another thread for every probe
 		return
 	}
-	wakeUp(t.contacted)
+	wait.Wake(t.contacted)
 	select {
 	case t.packetCh <- &memberlist.Packet{Buf: slices.Clone(packet), From: from, Timestamp: time.Now()}:
 	default: // a full queue drops packets, as a network does

@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/serf/serf"
 
+	"shoal/internal/wait"
 	"shoal/overlay/endpoint"
 )
 
@@ -25,7 +26,7 @@ func (g *Gossip) Publish(records []endpoint.Record) {
 	g.mu.Lock()
 	g.queue = append(g.queue, records...)
 	g.mu.Unlock()
-	wakeUp(g.publishKick)
+	wait.Wake(g.publishKick)
 }
 
 // publishLoop sends the queued records, and a hint for own writes that were not published.

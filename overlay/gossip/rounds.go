@@ -8,6 +8,8 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"github.com/hashicorp/serf/serf"
+
+	"shoal/internal/wait"
 )
 
 // memberlist's timers run even if there is nothing to send, and it has no API to pause them. This file replaces the
@@ -43,7 +45,7 @@ type activity struct {
 
 func (a *activity) signal() {
 	a.sincePushPull.Store(true)
-	wakeUp(a.wake)
+	wait.Wake(a.wake)
 }
 
 // broadcast calls a function of Serf that queues broadcasts, if Serf is running. The function may wait for them.

@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"io"
 	"time"
+
+	"shoal/internal/wait"
 )
 
 // idleTimeouts is the number of StreamTimeouts for which a ProtocolPull stream may be idle. A refused node has one
@@ -64,7 +66,7 @@ func (g *Gossip) answer(w io.Writer, peer string, kind byte, body []byte) error 
 			return fmt.Errorf("decode a push request: %w", err)
 		}
 		g.mergeSets(peer, a.Sets)
-		wakeUp(g.gapKick)
+		wait.Wake(g.gapKick)
 		return writeFrame(w, kindMerged, nil)
 	case kindApplied:
 		return g.answerApplied(w, peer, body)
@@ -110,7 +112,7 @@ func (g *Gossip) answerApplied(w io.Writer, peer string, body []byte) error {
 // and half a StreamTimeout. If the request is from a source of the records, the node pulls those that it lacks.
 func (g *Gossip) awaitAsked(req appliedRequest, fromSource bool) appliedPosition {
 	if fromSource && g.hint(req.Owner, req.At) {
-		wakeUp(g.gapKick)
+		wait.Wake(g.gapKick)
 	}
 	ctx, cancel := context.WithTimeout(g.ctx, min(req.Wait, g.pace.StreamTimeout/2))
 	defer cancel()

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"syscall"
 	"time"
+
+	"shoal/internal/wait"
 )
 
 const (
@@ -73,5 +75,5 @@ func (g *Gossip) setSilent(nodeID string, silent bool) {
 	g.mu.Lock()
 	g.suspects[nodeID] = silent
 	g.mu.Unlock()
-	wakeUp(g.membersKick)
+	wait.Wake(g.membersKick)
 }

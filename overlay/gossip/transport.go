@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"shoal/internal/roundtrip"
+	"shoal/internal/wait"
 )
 
 const (
@@ -286,7 +287,7 @@ func (t *transport) dispatch(ctx context.Context, conn *tls.Conn) {
 		take(conn)
 		return
 	}
-	wakeUp(t.contacted)
+	wait.Wake(t.contacted)
 	select {
 	case t.streamCh <- conn:
 	case <-ctx.Done():
