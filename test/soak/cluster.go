@@ -74,6 +74,8 @@ type shared struct {
 	databaseUse sync.RWMutex
 	// clockOffset is the time.Duration by which the hosts' clocks are ahead of the machine's clock.
 	clockOffset atomic.Int64
+	// imagesAged is set once a clock has jumped, so that nodes may have removed the unused images of the project.
+	imagesAged atomic.Bool
 	// deployments and upgrades count those operations.
 	deployments, upgrades int
 	// tunneled is the name of the worker that is a tunnel node, or "".

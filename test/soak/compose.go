@@ -38,7 +38,16 @@ var (
 	removeProject         = interruptProject("compose down", "compose build", "compose up --wait")
 )
 
-// completeProject deploys the project if a fault has interrupted an operation while services were stopped.
+// restoreSnapshot deploys the project again if the snapshot's image may be gone, as the manual advises.
+func (c *cluster) restoreSnapshot(ctx context.Context) error {
+	c.project.incomplete = c.project.exists() && c.imagesAged.Load()
+	if err := c.run(ctx, "snapshot restore snapshot.gz"); err != nil {
+		return err
+	}
+	return c.completeProject(ctx)
+}
+
+// completeProject deploys the project if an operation may have left its services stopped or without an image.
 func (c *cluster) completeProject(ctx context.Context) error {
 	if !c.project.incomplete {
 		return nil

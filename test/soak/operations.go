@@ -43,7 +43,7 @@ var operations = map[string]operation{
 	"rollback":         {run: (*cluster).rollBack, overlaps: true},
 	"scale":            {run: (*cluster).scale, overlaps: true},
 	"save-snapshot":    {run: commands("snapshot save snapshot.gz"), overlaps: true},
-	"restore-snapshot": {run: commands("snapshot restore snapshot.gz"), overlaps: true},
+	"restore-snapshot": {run: (*cluster).restoreSnapshot, overlaps: true},
 	"move-volume":      {run: (*cluster).moveVolume, overlaps: true},
 	"copy-volume":      {run: (*cluster).copyVolume},
 	"move-address":     {run: (*cluster).moveAddress, overlaps: true, movesAddress: true},

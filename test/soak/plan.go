@@ -43,8 +43,8 @@
 // Neither does it run slow-original, which starts a clone next to a worker with a slow link.
 //
 // Some steps shift the daemons' clocks by patching time.Now, which works only on amd64. Timers, file times and
-// containers keep the real time, so resolved addresses and unused images do not age. All hosts share one containerd,
-// which survives a power cut.
+// containers keep the real time, so resolved addresses do not age. Unused images do, so restore-snapshot then deploys
+// the project again. All hosts share one containerd, which survives a power cut.
 package soak
 
 import (

@@ -44,7 +44,7 @@ type project struct {
 	version int
 	// The value in the data directory must be between these two values.
 	acknowledged, sent int
-	// incomplete is set if an interrupted operation may have left services stopped or removed.
+	// incomplete is set if an operation may have left services stopped, removed or without an image.
 	incomplete bool
 }
 

@@ -44,12 +44,14 @@ func (c *cluster) setClocks(ctx context.Context) (err error) {
 func (c *cluster) jumpClock(_ context.Context, h lab.Host) error {
 	jump := pick(c.random, -400*day, -2*day, -30*time.Minute, 2*day, 400*day)
 	fmt.Fprintf(c.Log, "      the clock jumps by %.2f days\n", float64(jump)/float64(day))
+	c.imagesAged.Store(true)
 	return c.Lab.SetClock(h, time.Duration(c.clockOffset.Load())+jump)
 }
 
 // passSeason moves all clocks forward, and waits until the running hosts have renewed their certificates.
 func (c *cluster) passSeason(ctx context.Context, running []lab.Host) error {
 	offset := time.Duration(c.clockOffset.Add(int64(season)))
+	c.imagesAged.Store(true)
 	if err := errors.Join(lab.CopyWithClock(c.Netctl, c.path("netctl"), offset), c.setClocks(ctx)); err != nil {
 		return err
 	}
