@@ -21,6 +21,8 @@ func (k *Kernel) setEntry(o vxlan.Set) error {
 		switch e := o.Entry.(type) {
 		case vxlan.Address:
 			return s.netlink.AddrReplace(byIndex(index), address(e.Prefix))
+		case vxlan.SubnetRoute: // appended, because another link may have a route to the same subnet
+			return s.netlink.RouteAppend(subnetRoute(index, e.Of))
 		case vxlan.Route:
 			return s.netlink.RouteReplace(route(index, e))
 		case vxlan.Rule:
@@ -62,6 +64,20 @@ func address(p netip.Prefix) *netlink.Addr {
 		a.Flags = unix.IFA_F_NODAD
 	}
 	return a
+}
+
+// subnetMetric6 is the kernel's IP6_RT_PRIO_ADDRCONF.
+const subnetMetric6 = 256
+
+// subnetRoute returns the route that the kernel adds with an address, so that the kernel also deletes both together.
+func subnetRoute(index int, of netip.Prefix) *netlink.Route {
+	r := &netlink.Route{LinkIndex: index, Dst: ipnet(of.Masked()), Protocol: unix.RTPROT_KERNEL}
+	if of.Addr().Is4() {
+		r.Scope, r.Src = netlink.SCOPE_LINK, of.Addr().AsSlice()
+	} else {
+		r.Priority = subnetMetric6
+	}
+	return r
 }
 
 func route(index int, to vxlan.Route) *netlink.Route {

@@ -86,6 +86,32 @@ func TestTrampledStateHeals(t *testing.T) {
 	}
 }
 
+// The kernel adds a route for the subnet of each address, but does not add it again after it was deleted.
+func TestEverySubnetRouteHeals(t *testing.T) {
+	a, _ := pair(t)
+	deleted := map[string]int{}
+	for _, ns := range []string{a.host, a.sandbox(1)} {
+		for _, family := range []string{"ip -4 route ", "ip -6 route "} {
+			list := func() string { return run(t, in(ns, family+"show proto kernel | sort")) }
+			before := list()
+			for route := range strings.Lines(before) {
+				f := strings.Fields(route) // SUBNET dev LINK
+				if f[0] == "fe80::/64" || ns == a.host && f[2] != "shoal_gw" {
+					continue
+				}
+				run(t, in(ns, family+"del "+strings.Join(f[:3], " ")))
+				deleted[family]++
+				if ops := a.converge(); len(ops) != 1 || list() != before {
+					t.Errorf("after the deletion of %s the plan was:\n%s\nthe routes are:\n%s", route, text(ops), list())
+				}
+			}
+		}
+	}
+	if len(deleted) != 2 {
+		t.Errorf("the test did not cover both address families: %v", deleted)
+	}
+}
+
 func TestDeletedNamespacesHeal(t *testing.T) {
 	a, b := pair(t)
 	if err := netns.Delete(a.desired.Networks[0].Namespace); err != nil {

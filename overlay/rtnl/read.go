@@ -195,31 +195,75 @@ func (r *reader) readAddrs() error {
 	return nil
 }
 
+// readRoutes requires the addresses.
 func (r *reader) readRoutes() error {
-	routes, err := ipRoutes(r.netlink, netlink.Route{Protocol: protocol, Table: unix.RT_TABLE_UNSPEC},
-		netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE)
+	routes, err := r.routesOfLinks()
 	if err != nil {
 		return err
 	}
+	type subnetAt struct {
+		link   int
+		subnet netip.Prefix
+	}
+	routed := map[subnetAt]bool{}
 	for _, route := range routes {
-		l := r.links[route.LinkIndex]
-		if l == nil {
+		to := plannedRoute(route)
+		if to.Table == 0 {
+			routed[subnetAt{route.LinkIndex, to.Dst}] = true
+		}
+		if l := r.links[route.LinkIndex]; route.Protocol == protocol {
+			l.Routes = append(l.Routes, to)
+		}
+	}
+	for index, l := range r.links {
+		if !l.Up || l.Kind == vxlan.KindLoopback {
 			continue
 		}
-		to := vxlan.Route{Via: addr(route.Gw), MTU: route.MTU}
-		if route.Table != unix.RT_TABLE_MAIN {
-			to.Table = uint32(route.Table)
+		for _, a := range l.Addrs {
+			if at := (subnetAt{index, a.Masked()}); !a.IsSingleIP() && !routed[at] {
+				l.Unrouted = append(l.Unrouted, a)
+				routed[at] = true // a secondary address shares the route
+			}
 		}
-		if route.Dst != nil {
-			to.Dst = Prefix(route.Dst)
-		} else if route.Family == netlink.FAMILY_V4 {
-			to.Dst = netip.PrefixFrom(netip.IPv4Unspecified(), 0)
-		} else {
-			to.Dst = netip.PrefixFrom(netip.IPv6Unspecified(), 0)
-		}
-		l.Routes = append(l.Routes, to)
 	}
 	return nil
+}
+
+// routesOfLinks returns the routes of all tables and protocols that use one of Shoal's links.
+func (r *reader) routesOfLinks() (out []netlink.Route, err error) {
+	for _, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
+		routes, err := Dump(func() (found []netlink.Route, err error) {
+			err = r.netlink.RouteListFilteredIter(family, &netlink.Route{Table: unix.RT_TABLE_UNSPEC},
+				netlink.RT_FILTER_TABLE, func(route netlink.Route) bool {
+					if r.links[route.LinkIndex] != nil {
+						found = append(found, route)
+					}
+					return true
+				})
+			return found, err
+		})
+		if err != nil {
+			return nil, err
+		}
+		out = append(out, routes...)
+	}
+	return out, nil
+}
+
+func plannedRoute(route netlink.Route) vxlan.Route {
+	to := vxlan.Route{Via: addr(route.Gw), MTU: route.MTU}
+	if route.Table != unix.RT_TABLE_MAIN {
+		to.Table = uint32(route.Table)
+	}
+	switch {
+	case route.Dst != nil:
+		to.Dst = Prefix(route.Dst)
+	case route.Family == netlink.FAMILY_V4:
+		to.Dst = netip.PrefixFrom(netip.IPv4Unspecified(), 0)
+	default:
+		to.Dst = netip.PrefixFrom(netip.IPv6Unspecified(), 0)
+	}
+	return to
 }
 
 // readPorts reads the bridge ports' settings with a link dump of the bridge family (IFLA_PROTINFO in rtnetlink(7)).

@@ -59,6 +59,8 @@ type Link struct {
 	// which the kernel manages.
 	Addrs  []netip.Prefix `json:",omitempty"`
 	Routes []Route        `json:",omitempty"`
+	// Unrouted holds the addresses whose subnet route, which the kernel adds with an address, has been deleted.
+	Unrouted []netip.Prefix `json:",omitempty"`
 	// Forward is a vxlan link's own forwarding table.
 	Forward []FDBEntry `json:",omitempty"`
 	// Static holds the hardware addresses that the bridge forwards to this port.
@@ -119,6 +121,9 @@ type BridgeFDB string
 
 // Address is an address of a link with the length of its subnet's prefix.
 type Address struct{ netip.Prefix }
+
+// SubnetRoute is the route to the subnet of an address, as the kernel adds it.
+type SubnetRoute struct{ Of netip.Prefix }
 
 // Neighbor maps an IP address to a hardware address.
 type Neighbor struct {

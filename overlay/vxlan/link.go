@@ -144,8 +144,11 @@ func (p *planner) addrs(w *wantedLink, have Link) {
 		}
 	}
 	for _, addr := range w.Addrs {
-		if again[addr.Masked()] || !slices.Contains(have.Addrs, addr) {
+		switch {
+		case again[addr.Masked()] || !slices.Contains(have.Addrs, addr):
 			p.do(Set{w.LinkID, Address{addr}})
+		case slices.Contains(have.Unrouted, addr):
+			p.do(Set{w.LinkID, SubnetRoute{addr}})
 		}
 	}
 	if rerouted {

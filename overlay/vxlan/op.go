@@ -97,8 +97,8 @@ type (
 	Del Set
 )
 
-// Entry is one of the things that a link can have many of: an Address, Route, FDBEntry, BridgeFDB, Neighbor or
-// wireguard.Peer. A Rule belongs to the namespace itself.
+// Entry is one of the things that a link can have many of: an Address, SubnetRoute, Route, FDBEntry, BridgeFDB,
+// Neighbor or wireguard.Peer. A Rule belongs to the namespace itself.
 type Entry interface {
 	// Command returns the command that sets or deletes the entry.
 	Command(verb, link string) string
@@ -225,6 +225,11 @@ func (o Del) String() string { return in(o.Namespace, o.Entry.Command(del, o.Nam
 
 // Command implements Entry.
 func (a Address) Command(verb, link string) string { return line("ip addr", verb, a, "dev", link) }
+
+// Command implements Entry.
+func (r SubnetRoute) Command(verb, link string) string {
+	return line("ip route", verb, r.Of.Masked(), "dev", link, "proto kernel")
+}
 
 // Command implements Entry.
 func (r Route) Command(verb, link string) string {
