@@ -92,6 +92,9 @@ type Driver struct {
 // New returns a driver. Call Probe to learn whether the kernel supports it.
 func New() *Driver { return &Driver{} }
 
+// natTables is the number of tables that must be written before loopback addresses are routed.
+const natTables = 2
+
 // tables returns what each table of the namespace should contain. The first two tables are for outbound gateways and
 // for the other NAT rules. In this order, a repair never masquerades a task that has a gateway.
 func (f Firewall) tables() []netfilter.Table {
@@ -116,9 +119,12 @@ func (d *Driver) Differences(ctx context.Context, f Firewall) (out []string, err
 		return nil, err
 	}
 	defer c.Close()
-	for _, t := range f.tables() {
+	for i, t := range f.tables() {
 		if err := ctx.Err(); err != nil {
 			return nil, err
+		}
+		if i == natTables {
+			out = append(out, loopbackDifferences(f)...)
 		}
 		differs, err := c.Compare(ctx, t)
 		if err != nil {
@@ -166,7 +172,7 @@ func (d *Driver) ApplyOutbound(ctx context.Context, o *Outbound) error {
 
 func (d *Driver) applyChangedTables(ctx context.Context, f Firewall) (changed int, err error) {
 	if last, _, ok := d.memory.Get(f.Namespace); ok && reflect.DeepEqual(last, f) {
-		return 0, routeLoopback(f)
+		return routeLoopback(ctx, f)
 	}
 	before, err := netfilter.Generation(f.Namespace)
 	if err != nil {
@@ -186,15 +192,17 @@ func applyTables(ctx context.Context, f Firewall) (changed int, err error) {
 	defer c.Close()
 	tables := f.tables()
 	var differs netfilter.Difference
-	for _, t := range tables[:2] {
+	for _, t := range tables[:natTables] {
 		if differs, err = write(ctx, c, t); err != nil {
 			return changed, fmt.Errorf("apply NAT rules in namespace %q: %w", f.Namespace, err)
 		}
 		changed += differs.Len()
 	}
 	// Links may carry loopback addresses only after the table keeps other hosts from them.
-	errs := []error{forgetForwards(f, tables[1], differs), routeLoopback(f)}
-	for _, t := range tables[2:] {
+	errs := []error{forgetForwards(f, tables[1], differs)}
+	settings, err := routeLoopback(ctx, f)
+	changed, errs = changed+settings, append(errs, err)
+	for _, t := range tables[natTables:] {
 		differs, err := write(ctx, c, t)
 		if err != nil {
 			errs = append(errs, fmt.Errorf("apply filter rules in namespace %q: %w", f.Namespace, err))

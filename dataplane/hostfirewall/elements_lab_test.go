@@ -83,3 +83,22 @@ func firstHandle(t *testing.T, ns string) (handle uint64) {
 	}
 	return handle
 }
+
+func TestLabRepairOfRouteLocalnetIsReported(t *testing.T) {
+	need.Feature(t, "nft", hostfirewall.Probe(t.Context()))
+	host := newNamespace(t, "localnet")
+	run(t, host, "ip link add far type veth peer name near", "ip addr add 192.0.2.1/24 dev far", "ip link set far up")
+	d, f := hostfirewall.New(), hostfirewall.Firewall{Namespace: host, PortMappings: []hostfirewall.PortMapping{
+		{Protocol: lb.TCP, Port: 80, To: netip.MustParseAddrPort("192.0.2.2:7000")}}}
+	translate(t, d, f)
+	for round := range 4 { // the driver remembers an unchanged firewall after the first round
+		want := 0
+		if round != 2 {
+			run(t, host, "sysctl -qw net.ipv4.conf.far.route_localnet=0")
+			want = 1
+		}
+		if got := translate(t, d, f); got != want {
+			t.Errorf("round %d: %d changes instead of %d", round, got, want)
+		}
+	}
+}

@@ -4,6 +4,7 @@ package hostfirewall
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"net/netip"
 	"slices"
@@ -16,9 +17,35 @@ import (
 
 // routeLoopback lets the links that forwarded ports lead to carry flows to loopback addresses. The overlay's plan sets
 // all other settings, but it runs before the table is there that keeps other hosts from these addresses.
-func routeLoopback(f Firewall) error {
+func routeLoopback(ctx context.Context, f Firewall) (changed int, err error) {
 	var errs []error
-	var targets []netip.Addr
+	for _, to := range f.loopbackTargets() {
+		change, err := netfilter.RouteLocal(f.Namespace, to)
+		if change != "" {
+			changed++
+			lb.ReportDrift(ctx, change)
+		}
+		errs = append(errs, err)
+	}
+	return changed, errors.Join(errs...)
+}
+
+// loopbackDifferences describes what routeLoopback would change.
+func loopbackDifferences(f Firewall) (out []string) {
+	for _, to := range f.loopbackTargets() {
+		change, err := netfilter.RouteLocalChange(f.Namespace, to)
+		if err != nil { // a missing link or route is drift, and must not hide the other differences
+			change = err.Error()
+		}
+		if change != "" && !slices.Contains(out, change) {
+			out = append(out, change)
+		}
+	}
+	return out
+}
+
+// loopbackTargets returns the addresses that connections to a loopback address can be forwarded to.
+func (f Firewall) loopbackTargets() (targets []netip.Addr) {
 	for _, fw := range f.PortMappings {
 		if !fw.LeavesPort() {
 			targets = append(targets, fw.To.Addr())
@@ -28,12 +55,7 @@ func routeLoopback(f Firewall) error {
 		targets = append(targets, r.To.Addr())
 	}
 	slices.SortFunc(targets, netip.Addr.Compare)
-	for _, to := range slices.Compact(targets) {
-		if !to.IsLoopback() {
-			errs = append(errs, netfilter.RouteLocal(f.Namespace, to))
-		}
-	}
-	return errors.Join(errs...)
+	return slices.DeleteFunc(slices.Compact(targets), netip.Addr.IsLoopback)
 }
 
 // forgetForwards cuts the flows to ports whose target changed, and those that began before the port was forwarded.

@@ -43,29 +43,67 @@ const loopbackMetric = 4096
 // RouteLocal lets the link that leads to an address carry flows that a process of the namespace opened to 127.0.0.0/8
 // or, if the address is IPv6, to ::1. IPv6 has no setting for this: a packet for ::1 must be routed by the link that
 // it came in by, so RouteLocal adds a route for this link. The kernel drops packets for ::1 from other hosts before
-// it looks at routes.
-func RouteLocal(namespace string, to netip.Addr) error {
-	h, err := routing(namespace)
+// it looks at routes. RouteLocal returns the command for the sysctl if it has changed it.
+func RouteLocal(namespace string, to netip.Addr) (change string, err error) {
+	h, link, err := linkTo(namespace, to)
 	if err != nil {
-		return err
+		return "", err
 	}
 	defer h.Close()
+	if to.Is6() {
+		return "", routeLoopback(h, namespace, link.Index)
+	}
+	if changed, err := Sysctl(namespace, localnetKey(link), "1"); !changed {
+		return "", err
+	}
+	return localnetCommand(link), nil
+}
+
+// RouteLocalChange returns the change that RouteLocal would return, and changes nothing.
+func RouteLocalChange(namespace string, to netip.Addr) (change string, err error) {
+	if to.Is6() {
+		return "", nil
+	}
+	h, link, err := linkTo(namespace, to)
+	if err != nil {
+		return "", err
+	}
+	h.Close()
+	err = netns.Do(namespace, func() error {
+		value, err := os.ReadFile(filepath.Join("/proc/sys", localnetKey(link)))
+		if err == nil && strings.TrimSpace(string(value)) != "1" {
+			change = localnetCommand(link)
+		}
+		return err
+	})
+	return change, err
+}
+
+func localnetKey(link *netlink.LinkAttrs) string {
+	return "net/ipv4/conf/" + link.Name + "/route_localnet"
+}
+
+func localnetCommand(link *netlink.LinkAttrs) string { return "sysctl -w " + localnetKey(link) + "=1" }
+
+// linkTo returns the link that leads to an address, and a handle that the caller must close.
+func linkTo(namespace string, to netip.Addr) (*netlink.Handle, *netlink.LinkAttrs, error) {
+	h, err := routing(namespace)
+	if err != nil {
+		return nil, nil, err
+	}
 	routes, err := h.RouteGet(to.AsSlice())
 	if err == nil && len(routes) == 0 {
 		err = unix.ENETUNREACH
 	}
+	var link netlink.Link
+	if err == nil {
+		link, err = h.LinkByIndex(routes[0].LinkIndex)
+	}
 	if err != nil {
-		return fmt.Errorf("find the route to %s in namespace %q: %w", to, namespace, err)
+		h.Close()
+		return nil, nil, fmt.Errorf("find the route to %s in namespace %q: %w", to, namespace, err)
 	}
-	if to.Is6() {
-		return routeLoopback(h, namespace, routes[0].LinkIndex)
-	}
-	link, err := h.LinkByIndex(routes[0].LinkIndex)
-	if err != nil {
-		return fmt.Errorf("find the link to %s in namespace %q: %w", to, namespace, err)
-	}
-	_, err = Sysctl(namespace, "net/ipv4/conf/"+link.Attrs().Name+"/route_localnet", "1")
-	return err
+	return h, link.Attrs(), nil
 }
 
 // routeLoopback adds a route to ::1 by the link, unless it exists.
