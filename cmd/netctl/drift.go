@@ -25,8 +25,9 @@ func drift(docker command.Cli) *cobra.Command {
 
 For each difference, the command prints the change that would repair it. The
 node makes these repairs automatically within 2 seconds, or within 30 seconds if
-it tracks thousands of endpoints (task addresses). Manual edits of eBPF maps can
-take minutes to repair. Investigate any other difference that lasts longer.
+it tracks thousands of endpoints (task addresses). Most sysctls also take up to
+30 seconds, and manual edits of eBPF maps can take minutes. Investigate any
+other difference that lasts longer.
 
 The output also lists host firewall rules that block Shoal's traffic.`,
 		Example: `  # Check this node
