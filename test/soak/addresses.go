@@ -46,7 +46,8 @@ func (c *cluster) deployAddresses(ctx context.Context) error {
 		"--rollback-failure-action continue --network fixed --name "
 	// The role intruder connects to these names from its first moment. Its journal is not the workload's journal.
 	const sender = " --host db:%[1]s --host tasks.db:%[1]s --mount type=tmpfs,target=/journal soak/app:v1 intruder"
-	return c.run(ctx, "network create -d overlay --subnet 10.61.0.0/24 fixed",
+	// The range keeps other tasks off the static address that is currently unused.
+	return c.run(ctx, "network create -d overlay --subnet 10.61.0.0/24 --ip-range 10.61.0.0/25 fixed",
 		create+staticService+" --label shoal.address=10.61.0.200 --label shoal.outbound=@web"+
 			fmt.Sprintf(sender, gateways[0].server),
 		create+namedService+" --replicas 2 --label shoal.outbound="+c.Lab.Hosts()[Hosts-1].Name+
