@@ -61,7 +61,7 @@ func TestResolvConf(t *testing.T) {
 			}
 		})
 	}
-	h := newHostFiles(path + " that is not there", resolvconf.Config{})
+	h := newHostFiles(path+" that is not there", resolvconf.Config{})
 	if got := h.ResolvConf(&api.Task{}); got != "nameserver 127.0.0.11\noptions ndots:0\n" {
 		t.Errorf("without a file and a container: %q", got)
 	}

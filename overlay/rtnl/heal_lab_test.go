@@ -102,7 +102,7 @@ func TestEverySubnetRouteHeals(t *testing.T) {
 				run(t, in(ns, family+"del "+strings.Join(f[:3], " ")))
 				deleted[family]++
 				if ops := a.converge(); len(ops) != 1 || list() != before {
-					t.Errorf("after the deletion of %s the plan was:\n%s\nthe routes are:\n%s", route, text(ops), list())
+					t.Errorf("deleted %splan:\n%s\nroutes:\n%s", route, text(ops), list())
 				}
 			}
 		}
