@@ -17,13 +17,25 @@ import (
 func (m *member) dial(ctx context.Context, network, address string) (net.Conn, error) {
 	if w := m.currentAgent(); w != nil {
 		moved, ok := w.Network().MovedManager(address)
-		if ok && (m.manager() != nil || !m.age.distrustsMove(address, moved)) {
+		if ok && m.trustsMove(address, moved) {
 			if conn, err := m.dialDirect(ctx, network, moved); err == nil {
 				return conn, nil
 			}
 		}
 	}
 	return m.dialDirect(ctx, network, address)
+}
+
+// trustsMove reports whether the manager at address has moved, and was not copied.
+func (m *member) trustsMove(address, moved string) bool {
+	own := m.manager()
+	switch {
+	case own == nil:
+		return !m.age.distrustsMove(address, moved)
+	case moved == m.joinState().AdvertiseAddr:
+		return own.CaughtUp() // a copy of the leader would call itself, and never reach the leader that rejects it
+	}
+	return true
 }
 
 // dialDirect connects to an address. The node reaches its own public address at its private address, because not every

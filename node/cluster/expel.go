@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"shoal/control/api"
 	"shoal/control/ca"
 	"shoal/control/manager"
@@ -81,8 +83,11 @@ func (n *Node) checkExpelled(nodeID string) error {
 
 // askBeforeStart returns an *expelledError or errContested if a manager rejects the node. Without this check, a removed
 // or cloned machine would gossip, vote and claim floating addresses until its session with the leader is rejected.
-func (n *Node) askBeforeStart(state *State, creds *ca.Credentials) error {
+func (n *Node) askBeforeStart(stored, state *State, creds *ca.Credentials) error {
 	others, record := state.otherManagers(), n.loadAge(state.NodeID).current()
+	if len(others) > 0 && state.Role == swarm.NodeRoleManager && stored.AdvertiseAddr != state.AdvertiseAddr {
+		others = append(others, stored.AdvertiseAddr) // only the leader decides, and it may be the original
+	}
 	if former := record.Manager.Host; len(others) == 0 && former != "" && former != state.advertisedHost() {
 		// A copy of the only manager finds its original at its former address.
 		others = []string{net.JoinHostPort(former, strconv.Itoa(int(portOf(state.AdvertiseAddr))))}

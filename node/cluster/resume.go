@@ -205,7 +205,7 @@ func (n *Node) restoreMember(stored *State) (*member, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := n.askBeforeStart(state, creds); err != nil {
+	if err := n.askBeforeStart(stored, state, creds); err != nil {
 		return nil, err
 	}
 	if !state.sameAddrs(stored) {

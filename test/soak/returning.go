@@ -84,12 +84,19 @@ func (c *cluster) oldDiskReturns(ctx context.Context) error {
 	return errors.Join(err, c.runOn(ctx, h, "node claim"))
 }
 
-// cloneStarts starts a copy of a manager or a worker next to its original.
+// cloneStarts starts a copy of a manager or a worker next to its original, and then a copy of the leader.
 func (c *cluster) cloneStarts(ctx context.Context) error {
 	if c.runsRelease() {
 		return nil
 	}
-	return c.rejectClone(ctx, c.otherHost(c.tunneled))
+	if err := c.rejectClone(ctx, c.otherHost(c.tunneled)); err != nil {
+		return err
+	}
+	leader, err := c.Lab.Leader(ctx)
+	if err != nil {
+		return err
+	}
+	return c.rejectClone(ctx, leader)
 }
 
 // slowOriginal starts a copy of a worker whose round trip takes 0.6 s.
