@@ -144,6 +144,19 @@ func (s *Syncer) applyOutboundBeforeLinks(ctx context.Context, out *plan.Output)
 	return nil
 }
 
+// deleteOutboundLink must succeed before the rules for outbound gateways are removed, because other nodes may still
+// send through the tunnel.
+func (s *Syncer) deleteOutboundLink(ctx context.Context) error {
+	actual, err := s.cfg.Overlay.Read(ctx, vxlan.Desired{})
+	if err := cmp.Or(err, actual.Unread[""]); err != nil {
+		return err
+	}
+	if _, exists := actual.Namespaces[""].Links[vxlan.OutboundLink]; !exists {
+		return nil
+	}
+	return s.cfg.Overlay.Apply(ctx, []vxlan.Op{vxlan.DelLink{LinkID: vxlan.LinkID{Name: vxlan.OutboundLink}}})
+}
+
 // applyOutbound deletes the connections whose SNAT address is outdated, and reports the problems of gateways. It must
 // run before a routing rule is removed, because those connections would then leave the node with that address.
 func (s *Syncer) applyOutbound(out plan.Output) error {

@@ -1,40 +1,43 @@
 package netsync
 
 import (
+	"errors"
 	"net/netip"
+	"slices"
 	"testing"
 
-	"shoal/dataplane/netfilter"
+	"shoal/dataplane/hostfirewall"
+	"shoal/overlay/vxlan"
 )
 
-func TestOutdatedConnections(t *testing.T) {
-	addr := netip.MustParseAddr
-	task, former, other := addr("172.18.0.2"), addr("172.18.0.3"), addr("172.18.0.4")
-	node, floating, tunnel := addr("192.0.2.1"), addr("192.0.2.80"), addr("248.0.1.9")
-	g := gateways{snat: map[netip.Addr]netip.Addr{task: tunnel, former: floating}}
-	server := netip.MustParseAddrPort("198.51.100.1:25")
-	for _, tt := range []struct {
-		name         string
-		source, snat netip.Addr
-		published    bool
-		want         bool
-	}{
-		{"through the current gateway", task, floating, false, false},
-		{"through the previous gateway", task, tunnel, false, true},
-		{"from before the label", task, node, false, true},
-		{"to a published port", task, addr("169.254.128.1"), true, false},
-		{"to the node", task, task, false, false},
-		{"after the removal of the label", former, floating, false, true},
-		{"removed while the daemon was down", other, tunnel, false, true},
-		{"of another task", other, node, false, false},
-		{"of another node's task", addr("248.0.2.9"), floating, false, false},
-	} {
-		f := netfilter.Flow{Source: netip.AddrPortFrom(tt.source, 4000), Dest: server, Server: server, SNAT: tt.snat}
-		if tt.published {
-			f.Server = netip.MustParseAddrPort("169.254.128.2:25")
-		}
-		if got := g.isOutdated(f, map[netip.Addr]netip.Addr{task: floating}); got != tt.want {
-			t.Errorf("a connection %s: got %v", tt.name, got)
-		}
+// Other nodes still send to a gateway that leaves the cluster. Without the rules, it would forward their packets with
+// their tunnel addresses.
+func TestOutboundRulesOutlastTheirTunnel(t *testing.T) {
+	for name, failure := range map[string]error{"the tunnel is deleted": nil, "the tunnel stays": errors.New("busy")} {
+		t.Run(name, func(t *testing.T) {
+			b := newBed(t)
+			at := vxlan.LinkID{Name: vxlan.OutboundLink}
+			tunnel := vxlan.Tunnel{VNI: 7, Local: netip.MustParseAddr("192.0.2.1"), Port: 4789}
+			add := vxlan.AddVXLAN{LinkID: at, MTU: 1450, Tunnel: tunnel}
+			if err := b.kernel.links.Apply(t.Context(), []vxlan.Op{add}); err != nil {
+				t.Fatal(err)
+			}
+			b.kernel.translations[""] = hostfirewall.Firewall{Outbound: &hostfirewall.Outbound{Link: at.Name}}
+			check := func() {
+				actual, err := b.kernel.links.Read(t.Context(), vxlan.Desired{})
+				_, hasTunnel := actual.Namespaces[""].Links[at.Name]
+				if err != nil || hasTunnel && b.kernel.translations[""].Outbound == nil {
+					t.Errorf("the tunnel exists without its rules after %q: %v", b.kernel.calls, err)
+				}
+			}
+			b.kernel.applying, b.kernel.refuse["wire"] = check, failure
+			if err := b.Clear(t.Context()); !errors.Is(err, failure) {
+				t.Errorf("got %v, want %v", err, failure)
+			}
+			check()
+			if removed := slices.Contains(b.kernel.calls, "translate ."); removed != (failure == nil) {
+				t.Errorf("the calls were %q", b.kernel.calls)
+			}
+		})
 	}
 }

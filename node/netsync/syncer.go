@@ -368,7 +368,9 @@ func (s *Syncer) Desired() plan.Output {
 // have returned.
 func (s *Syncer) Clear(ctx context.Context) error {
 	var errs []error
-	if _, err := s.cfg.Firewall.Apply(ctx, hostfirewall.Firewall{}); err != nil {
+	if err := s.deleteOutboundLink(ctx); err != nil {
+		errs = append(errs, fmt.Errorf("delete the tunnel for outbound gateways: %w", err))
+	} else if _, err := s.cfg.Firewall.Apply(ctx, hostfirewall.Firewall{}); err != nil {
 		errs = append(errs, fmt.Errorf("update the NAT rules in %s: %w", namespaceLabel(""), err))
 	}
 	if s.cfg.Policies != nil {
