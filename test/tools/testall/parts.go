@@ -52,8 +52,8 @@ var parts = []part{
 	// node/netsync/hostports.go.
 	{"migration", "make migration"},
 	// netctl install on virtual machines instead of containers. Run it after changes to cmd/netctl/provision.
-	{"install-vm", packages + "run servers vm; make build; SHOAL_SERVERS=vm SHOAL_LAB_PATIENCE=10 " + labTest +
-		"-tags lab -timeout 2h -run Cluster/install ./test/integration/install"},
+	{"install-vm", packages + "run servers vm; make build builder; SHOAL_SERVERS=vm SHOAL_LAB_PATIENCE=10 " +
+		labTest + "-tags lab -timeout 2h -run Cluster/install ./test/integration/install"},
 	// The package on Debian 12, 13 and testing, with systemd, AppArmor, dockerd and ufw. make machine runs all
 	// machines. The arm64 machine runs a short script, and requires Linux 6.7 on the host. Disks and transcripts are in
 	// .cache/machine. Run these parts after changes to packaging, or to how shoald starts, stops or shares the host.
