@@ -154,7 +154,7 @@ func (p *pair) post(ctx context.Context, _, path string, query url.Values, body 
 	}
 	res, err := p.server.Client().Do(req)
 	if err != nil {
-		return nil, err
+		return nil, api.Errorf(api.Unavailable, "the source is unreachable: %s", err) // as peer.Client does
 	}
 	if res.StatusCode != http.StatusOK {
 		return nil, errors.Join(errors.New(res.Status), res.Body.Close())

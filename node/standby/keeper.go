@@ -231,13 +231,18 @@ type attempt struct {
 	MayHavePaused bool
 	Failure       api.StandbyFailure
 	Error         string
+	// unreachable is set if the source could not be reached. It is not stored.
+	unreachable bool
 }
 
 // The delay after a failure starts at retryMin, and grows up to the interval. retryMax applies to cheap failures,
-// which have paused no task and filled no disk.
+// which have paused no task and filled no disk. retryUnreachable is shorter, because such an attempt costs almost
+// nothing, and the copy is overdue when its source returns.
 const (
 	retryMin = 2 * time.Second
 	retryMax = 5 * time.Minute
+
+	retryUnreachable = 30 * time.Second
 )
 
 // initTime is how long a task can initialize a new volume before the first round. A copy of the temporary files of that
@@ -275,6 +280,9 @@ func (a attempt) delay(now time.Time, s *api.VolumeStandby) time.Duration {
 	if !a.MayHavePaused && a.Failure != api.StandbyNoSpace {
 		backoff = min(backoff, retryMax)
 	}
+	if !a.MayHavePaused && a.unreachable {
+		backoff = min(backoff, retryUnreachable)
+	}
 	return a.Ended.Add(backoff).Sub(now)
 }
 
@@ -289,6 +297,7 @@ func (k *Keeper) runRound(ctx context.Context, r *round) {
 	failed, last := classify(err, api.StandbyNoSpace), r.attempt
 	last.Ended, last.Failures = time.Now(), c.Last.Failures+1
 	last.Failure, last.Error = failed.Class, validate.SanitizeMessage(failed.Message)
+	last.unreachable = api.KindOf(err) == api.Unavailable
 	if last.Error != c.Last.Error {
 		k.cfg.Logger.Warn("failed to update a standby copy", "volumes", c.Volumes, "error", err)
 	}

@@ -247,15 +247,17 @@ func TestMovesHoldRoundsAndDeletion(t *testing.T) {
 func TestSchedule(t *testing.T) {
 	now, s := time.Now(), &api.VolumeStandby{Interval: time.Hour}
 	for last, want := range map[attempt]time.Duration{
-		{}:                               0,
-		{Started: now.Add(-time.Minute)}: 59 * time.Minute,
-		{Started: now.Add(time.Minute)}:  0,
-		{Started: now, Requested: 1}:     0,
-		{Ended: now, Failures: 2}:        8 * time.Second,
-		{Ended: now, Failures: 99}:       retryMax,
-		{Ended: now, Failures: 99, MayHavePaused: true}:               time.Hour,
-		{Ended: now, Failures: 1, Failure: api.StandbyPauseExceeded}:  time.Hour,
-		{Ended: now, Failures: 99, Failure: api.StandbyPauseExceeded}: 4 * time.Hour,
+		{}:                                            0,
+		{Started: now.Add(-time.Minute)}:              59 * time.Minute,
+		{Started: now.Add(time.Minute)}:               0,
+		{Started: now, Requested: 1}:                  0,
+		{Ended: now, Failures: 2}:                     8 * time.Second,
+		{Ended: now, Failures: 99}:                    retryMax,
+		{Ended: now, Failures: 99, unreachable: true}: retryUnreachable,
+		{Ended: now, Failures: 99, unreachable: true, MayHavePaused: true}: time.Hour,
+		{Ended: now, Failures: 99, MayHavePaused: true}:                    time.Hour,
+		{Ended: now, Failures: 1, Failure: api.StandbyPauseExceeded}:       time.Hour,
+		{Ended: now, Failures: 99, Failure: api.StandbyPauseExceeded}:      4 * time.Hour,
 	} {
 		if got := max(last.delay(now, s), 0); got != want {
 			t.Errorf("%+v: got %s, want %s", last, got, want)
@@ -265,6 +267,20 @@ func TestSchedule(t *testing.T) {
 	p.round("")
 	if p.target.load("copy").Last.delay(time.Now(), &p.standby) <= 0 {
 		t.Error("a restart starts a round")
+	}
+}
+
+func TestUnreachableSourceIsRetriedSoon(t *testing.T) {
+	p := newPair(t, "target")
+	p.round("")
+	p.server.Close()
+	for range 6 {
+		p.round(api.StandbyFailed)
+	}
+	p.target.mu.Lock()
+	defer p.target.mu.Unlock()
+	if delay := p.target.copies["copy"].Last.delay(time.Now(), &p.standby); delay > retryUnreachable {
+		t.Errorf("the next round starts in %s", delay)
 	}
 }
 
