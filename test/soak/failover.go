@@ -157,6 +157,22 @@ func (c *cluster) destroyAndFailOver(
 	return c.history.failOver(shown, value)
 }
 
+// syncBackdatedCopies updates the standby copies that are old although no round has failed. The hosts' clocks jump one
+// after another, and a round in between takes its time from a source that is still in the past.
+func (c *cluster) syncBackdatedCopies(ctx context.Context) error {
+	if c.runsRelease() {
+		return nil
+	}
+	var copies []api.StandbyStatus
+	err := c.manager().Call(ctx, http.MethodGet, "/shoal/volumes/standbys", nil, &copies)
+	for _, s := range copies {
+		if s.Stopped == "" && s.Error == "" && !s.SourceDown && s.Age > day {
+			err = errors.Join(err, c.forVolumes(ctx, "volume sync ", s.Volumes[:1]))
+		}
+	}
+	return err
+}
+
 // standbyTime returns the time of the database's current standby copy, on the machine's clock.
 func (c *cluster) standbyTime(ctx context.Context) (time.Time, error) {
 	var copies []api.StandbyStatus

@@ -94,7 +94,7 @@ func (c *cluster) passTime(ctx context.Context) error {
 	if err := c.useToken(ctx, created[0]); err != nil {
 		return err
 	}
-	if err := c.passSeason(ctx, c.Lab.Hosts()); err != nil {
+	if err := errors.Join(c.passSeason(ctx, c.Lab.Hosts()), c.syncBackdatedCopies(ctx)); err != nil {
 		return err
 	}
 	if err := c.useToken(ctx, created[0]); err == nil || !strings.Contains(err.Error(), "expired") {
@@ -132,7 +132,8 @@ func (c *cluster) switchOff(ctx context.Context) error {
 			}
 		}
 	}
-	if err := errors.Join(c.Lab.Ready(ctx), c.awaitRenewals(ctx, c.Lab.Hosts())); err != nil {
+	err = errors.Join(c.Lab.Ready(ctx), c.awaitRenewals(ctx, c.Lab.Hosts()), c.syncBackdatedCopies(ctx))
+	if err != nil {
 		return err
 	}
 	for _, h := range c.Lab.Hosts()[:lab.Managers] {
