@@ -37,7 +37,7 @@ type diskRun struct {
 	newest int
 	// surviving contains the acknowledged records that no step has destroyed, so Shoal must not destroy them either.
 	surviving map[int]bool
-	// knownProblems contains the IDs of the problems that status showed when all surviving records were last served.
+	// knownProblems contains the problems that status showed when all surviving records were last served.
 	knownProblems map[string]bool
 	// largest is the largest size that the application's volumes have had, in bytes.
 	largest     int64
@@ -164,10 +164,10 @@ func (d *diskRun) settle(ctx context.Context) error {
 	})
 }
 
-// problems returns the text of each problem that names one of the volumes, by its ID.
+// problems returns the text of each problem that names one of the volumes, by its ID and code.
 func (d *diskRun) problems(ctx context.Context) map[string]string {
 	var overview struct {
-		Problems []struct{ ID, Title, Reason, Advice string }
+		Problems []struct{ ID, Code, Title, Reason, Advice string }
 	}
 	if err := d.get(ctx, routes.Overview.Path(), &overview); err != nil {
 		d.logOnce(err.Error())
@@ -176,7 +176,7 @@ func (d *diskRun) problems(ctx context.Context) map[string]string {
 	for _, p := range overview.Problems {
 		text := fmt.Sprintln(p.Title+".", p.Reason, p.Advice)
 		if names(text, d.stack+"_one", d.stack+"_two", d.stack+"_media") {
-			found[p.ID] = text
+			found[p.ID+" "+p.Code] = text // all problems of a copy have the same ID
 		}
 	}
 	return found
