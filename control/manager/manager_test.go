@@ -309,6 +309,11 @@ func TestThreeManagers(t *testing.T) {
 
 	g.all[leader].stop()
 	began := time.Now()
+	// A proposal on a connection that has just broken may have been committed, so the follower would not repeat it.
+	g.until("the follower has no connection to the old leader", func() bool {
+		err := g.all[follower].client.Call(g.ctx(5*time.Second), g.all[leader].addr, "POST", groupPath, nil, nil)
+		return errors.As(err, new(*rpc.NotSentError))
+	})
 	if err := g.all[follower].Propose(g.ctx(10*time.Second), aNetwork("without-the-old-leader")); err != nil {
 		t.Fatal(err)
 	}
