@@ -86,8 +86,9 @@ func newTestbed(t *testing.T) *testbed {
 		ip link add port type veth peer name eth0 address %s netns %s
 		ip link add uplink type veth peer name eth0 netns %s
 		ip link set port master gw up; ip link set gw up; ip link set uplink up
-		ip addr add 198.51.100.1/24 dev gw; ip addr add 2001:db8:1::1/64 dev gw; ip addr add fe80::1/64 dev gw
-		ip addr add 203.0.113.1/24 dev uplink; ip addr add 2001:db8:2::1/64 dev uplink
+		ip addr add 198.51.100.1/24 dev gw; ip addr add 2001:db8:1::1/64 dev gw nodad
+		ip addr add fe80::1/64 dev gw nodad
+		ip addr add 203.0.113.1/24 dev uplink; ip addr add 2001:db8:2::1/64 dev uplink nodad
 		cd /proc/sys/net; echo 1 >ipv4/ip_forward; echo 1 >ipv6/conf/all/forwarding`, taskMAC, b.task, b.remote))
 	b.configure(b.task, taskAddrs, hostAddrs)
 	b.configure(b.remote, remoteAddrs, addrs("203.0.113.1", "2001:db8:2::1"))
@@ -105,7 +106,11 @@ func newTestbed(t *testing.T) *testbed {
 func (b *testbed) configure(path string, own, routers []netip.Addr) {
 	script := "ip link set eth0 up"
 	for _, addr := range own {
-		script += fmt.Sprintf("; ip addr add %s/%d dev eth0", addr, map[bool]int{true: 24, false: 64}[addr.Is4()])
+		if addr.Is4() {
+			script += fmt.Sprintf("; ip addr add %s/24 dev eth0", addr)
+		} else { // even with accept_dad=0, the address would be tentative until a kernel worker has run
+			script += fmt.Sprintf("; ip addr add %s/64 dev eth0 nodad", addr)
+		}
 	}
 	for _, addr := range routers {
 		script += "; ip route add default via " + addr.String()
