@@ -335,7 +335,8 @@ func routingSettings() (out []setting) {
 			undo: rule("del", "pref 5001") + rule("del", replies) +
 				"ip route flush table 100; ip -6 route flush table 100"},
 		// The VPN's table leads to the client and to the other node, and has a default route for everything else.
-		setting{name: "rule/exit node", known: true, works: all, delay: 3 * time.Second,
+		// It follows the delayed ACKs, because a packet of an outbound connection is rejected until Shoal's repair.
+		setting{name: "rule/exit node", known: true, works: all, after: 250 * time.Millisecond, delay: 3 * time.Second,
 			apply: vpn + "ip route add $C4 via $R4 dev eth1 table 52; ip -6 route add $C6 via $R6 dev eth1 table 52; " +
 				"for n in 10.96.80.0/24 10.97.0.0/16; do ip route add throw $n table 52; done; " +
 				"ip -6 route add throw fd00:0::/32 table 52; " + rule("add", exitNode),
