@@ -157,16 +157,17 @@ func (c *cluster) destroyAndFailOver(
 	return c.history.failOver(shown, value)
 }
 
-// syncBackdatedCopies updates the standby copies that are old although no round has failed. The hosts' clocks jump one
-// after another, and a round in between takes its time from a source that is still in the past.
-func (c *cluster) syncBackdatedCopies(ctx context.Context) error {
+// syncBackdatedCopies updates the standby copies that look old although a round has run since beforeJump. The hosts'
+// clocks jump one after another, and a round in between takes its time from a source that is still in the past. Shoal
+// must update all other copies by itself.
+func (c *cluster) syncBackdatedCopies(ctx context.Context, beforeJump time.Time) error {
 	if c.runsRelease() {
 		return nil
 	}
 	var copies []api.StandbyStatus
 	err := c.manager().Call(ctx, http.MethodGet, "/shoal/volumes/standbys", nil, &copies)
 	for _, s := range copies {
-		if s.Stopped == "" && s.Error == "" && !s.SourceDown && s.Age > day {
+		if s.Stopped == "" && s.Error == "" && !s.SourceDown && s.Age > day && s.Time.After(beforeJump) {
 			err = errors.Join(err, c.forVolumes(ctx, "volume sync ", s.Volumes[:1]))
 		}
 	}

@@ -94,7 +94,8 @@ func (c *cluster) passTime(ctx context.Context) error {
 	if err := c.useToken(ctx, created[0]); err != nil {
 		return err
 	}
-	if err := errors.Join(c.passSeason(ctx, c.Lab.Hosts()), c.syncBackdatedCopies(ctx)); err != nil {
+	beforeJump := c.now()
+	if err := errors.Join(c.passSeason(ctx, c.Lab.Hosts()), c.syncBackdatedCopies(ctx, beforeJump)); err != nil {
 		return err
 	}
 	if err := c.useToken(ctx, created[0]); err == nil || !strings.Contains(err.Error(), "expired") {
@@ -117,6 +118,7 @@ func (c *cluster) switchOff(ctx context.Context) error {
 		fmt.Fprintf(c.Log, "      %s is off for %d days\n", h.Name, 2*season/day)
 		err = errors.Join(err, c.cutPower(ctx, h))
 	}
+	beforeJump := c.now()
 	if err = errors.Join(err, c.passSeason(ctx, running), c.passSeason(ctx, running)); err != nil {
 		return err
 	}
@@ -132,7 +134,7 @@ func (c *cluster) switchOff(ctx context.Context) error {
 			}
 		}
 	}
-	err = errors.Join(c.Lab.Ready(ctx), c.awaitRenewals(ctx, c.Lab.Hosts()), c.syncBackdatedCopies(ctx))
+	err = errors.Join(c.Lab.Ready(ctx), c.awaitRenewals(ctx, c.Lab.Hosts()), c.syncBackdatedCopies(ctx, beforeJump))
 	if err != nil {
 		return err
 	}
