@@ -28,9 +28,7 @@ func (l *Lab) Down(ctx context.Context) error {
 	// Stop containerd first. It would clean up after every killed shim and create files again that are removed here.
 	errs := []error{l.stopContainerd(ctx)}
 	for _, h := range l.Hosts() {
-		list, err := l.hostProcesses(h)
-		sockets := socketsOf(list)
-		errs = append(errs, err, l.LimitCPU(h, 0), killAll(ctx, list...), removeFiles(sockets), l.wire(h).stop(ctx))
+		errs = append(errs, l.LimitCPU(h, 0), l.killHost(ctx, h), l.wire(h).stop(ctx))
 	}
 	errs = append(errs, l.unmount(l.cfg.Dir))
 	errs = append(errs, l.removeNetwork(ctx))

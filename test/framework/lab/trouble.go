@@ -99,15 +99,21 @@ func (l *Lab) PowerCut(ctx context.Context, h Host) error {
 	if err := l.setLink(ctx, h, "down"); err != nil {
 		return err
 	}
-	list, err := l.hostProcesses(h)
-	if err != nil {
+	if err := l.killHost(ctx, h); err != nil {
 		return err
 	}
+	return errors.Join(l.removeDisk(ctx, h), l.resetClientLink(ctx, h), h.removeTunnel(ctx))
+}
+
+// killHost kills the processes of a host, and removes the sockets of its shims.
+func (l *Lab) killHost(ctx context.Context, h Host) error {
+	list, listErr := l.hostProcesses(h)
 	sockets := socketsOf(list)
-	if err := killAll(ctx, list...); err != nil {
+	if err := errors.Join(listErr, killAll(ctx, list...)); err != nil {
 		return err
 	}
-	return errors.Join(removeFiles(sockets), l.removeDisk(ctx, h), l.resetClientLink(ctx, h), h.removeTunnel(ctx))
+	late, err := h.daemonProcesses() // the daemon may have started a helper process after the first list was made
+	return errors.Join(err, killAll(ctx, late...), removeFiles(sockets))
 }
 
 // ClearKernel removes what a real machine loses in a power cut besides its processes: its network namespaces with
