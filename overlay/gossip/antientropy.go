@@ -182,7 +182,7 @@ func (g *Gossip) call(ctx context.Context, id string, kind byte, body []byte) (b
 	}
 	ctx, cancel := context.WithTimeout(ctx, g.net.streamTimeoutTo(addr))
 	defer cancel()
-	return g.peers.call(ctx, id, addr, kind, body)
+	return g.peers.call(ctx, id, addr, kind, body, func() {})
 }
 
 // Dial opens a connection to a live member for one of the protocols in Config.Handlers. It verifies that the other side

@@ -98,9 +98,11 @@ func (g *Gossip) forwardProbe(pipe net.Conn, to memberlist.Address) {
 		return
 	}
 	done, backoff := make(chan struct{}), g.probeBackoff()
+	var opened atomic.Bool
 	go func() { // it outlasts the timeout, because a late response is a measurement
 		defer close(done)
-		if response := g.sendProbe(to, probe[:n]); response != nil && g.wait(backoff) {
+		response := g.sendProbe(to, probe[:n], func() { opened.Store(true) })
+		if response != nil && g.wait(backoff) {
 			_, _ = pipe.Write(response) // fails after the timeout, or if memberlist rejects the response
 		}
 	}()
@@ -118,8 +120,12 @@ func (g *Gossip) forwardProbe(pipe net.Conn, to memberlist.Address) {
 		defer cancel()
 		accepted.Store(g.net.knock(ctx, to.Addr) == nil)
 	}()
-	if !g.awaitOnTime(done, timeout) && accepted.Load() {
-		g.awaitOnTime(done, g.net.delays.stretch(busyIntervals*g.pace.ProbeInterval))
+	if g.awaitOnTime(done, timeout) || !accepted.Load() {
+		return
+	}
+	timeout = g.net.delays.stretch(busyIntervals * g.pace.ProbeInterval)
+	if !g.awaitOnTime(done, timeout) && opened.Load() {
+		g.awaitOnTime(done, timeout) // the timeout covers one exchange, and the TLS handshake was another
 	}
 }
 
@@ -127,11 +133,11 @@ func (g *Gossip) forwardProbe(pipe net.Conn, to memberlist.Address) {
 const busyIntervals = 4
 
 // sendProbe returns the member's response, or nil.
-func (g *Gossip) sendProbe(to memberlist.Address, probe []byte) []byte {
+func (g *Gossip) sendProbe(to memberlist.Address, probe []byte, opened func()) []byte {
 	ctx, cancel := context.WithTimeout(g.ctx, g.pace.StreamTimeout+stretchMax)
 	defer cancel()
 	began := time.Now()
-	kind, response, err := g.peers.call(ctx, to.Name, to.Addr, kindProbe, probe)
+	kind, response, err := g.peers.call(ctx, to.Name, to.Addr, kindProbe, probe, opened)
 	if err != nil || kind != kindProbed {
 		return nil
 	}

@@ -90,6 +90,23 @@ func TestOverloadIsNotFailure(t *testing.T) {
 	})
 }
 
+// The delays are measured on open streams. A probe that opens a stream needs a second exchange for the TLS handshake.
+func TestProbeHasTimeForHandshake(t *testing.T) {
+	for _, delay := range []time.Duration{100 * time.Millisecond, 300 * time.Millisecond, 450 * time.Millisecond} {
+		runVirtual(t, delay.String(), func(t *testing.T) {
+			c, w, v := wanCluster(t, 0, 1, 1, 1)
+			for _, n := range c.nodes {
+				n.peers.close()
+			}
+			w.change(func() { w.overload, w.steady = delay, true })
+			time.Sleep(20 * time.Second)
+			if refuted := v.refuted.Load(); refuted > 0 {
+				t.Errorf("%d false suspicions", refuted)
+			}
+		})
+	}
+}
+
 // One slow member makes a large cluster count as congested. That must not hide the failure of another member.
 func TestSlowMemberDoesNotHideOutage(t *testing.T) {
 	for _, overload := range []time.Duration{0, time.Second} {

@@ -24,10 +24,10 @@
 //
 // An overloaded node must not look like a failed node, because each false failure adds to the load. When a gossip probe
 // is late, the prober opens a TCP connection, which a busy node's kernel still accepts. It then waits for one second
-// plus four times the longest recent delay, and sends no other probe meanwhile (distance.go). A machine without power
-// accepts no connection, so its failure is detected as fast as in an idle cluster. In a congested cluster of more than
-// ten nodes, a node also pauses for up to two seconds after a late probe. One slow member is enough for that, and
-// roughly doubles the time until gossip detects a failure.
+// plus four times the longest recent delay, or twice as long if the node completes a TLS handshake, and sends no other
+// probe meanwhile (distance.go). A machine without power accepts no connection, so its failure is detected as fast as
+// in an idle cluster. In a congested cluster of more than ten nodes, a node also pauses for up to two seconds after a
+// late probe. One slow member is enough for that, and roughly doubles the time until gossip detects a failure.
 //
 // Failure detection follows measured delays. A node waits about six round trips longer before it gives up a distant
 // node. While daemons wait for a CPU, the timeouts between nodes grow by up to 15 seconds.

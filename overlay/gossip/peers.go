@@ -27,8 +27,10 @@ func newPeers(t *transport) *peers {
 	return &peers{net: t, idle: map[string]net.Conn{}}
 }
 
-// call sends one request to a node and reads its answer.
-func (p *peers) call(ctx context.Context, node, addr string, kind byte, body []byte) (byte, []byte, error) {
+// call sends one request to a node and reads its answer. If it must open a stream, it calls opened after the handshake.
+func (p *peers) call(
+	ctx context.Context, node, addr string, kind byte, body []byte, opened func(),
+) (byte, []byte, error) {
 	if conn := p.take(node, addr); conn != nil {
 		gotKind, got, err := p.exchange(ctx, conn, kind, body)
 		if err == nil {
@@ -43,6 +45,7 @@ func (p *peers) call(ctx context.Context, node, addr string, kind byte, body []b
 	if err != nil {
 		return 0, nil, err
 	}
+	opened()
 	gotKind, got, err := p.exchange(ctx, conn, kind, body)
 	if err != nil {
 		return 0, nil, errors.Join(fmt.Errorf("query gossip peer %s: %w", node, err), conn.Close())

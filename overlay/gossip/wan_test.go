@@ -22,7 +22,9 @@ type wan struct {
 	overload time.Duration
 	// overloaded limits the overload to one node, if it is set.
 	overloaded netip.Addr
-	hosts      map[string]*wanHost
+	// steady makes all data wait for the longest time.
+	steady bool
+	hosts  map[string]*wanHost
 }
 
 func (w *wan) change(f func()) {
@@ -47,7 +49,11 @@ func (w *wan) transit(from, to *wanHost) (delay time.Duration, lost bool) {
 func (w *wan) delivery(from, to *wanHost) (delay time.Duration, lost bool) {
 	delay, lost = w.transit(from, to)
 	w.change(func() {
-		if !w.overloaded.IsValid() || w.overloaded == to.addr.Addr() {
+		switch {
+		case w.overloaded.IsValid() && w.overloaded != to.addr.Addr():
+		case w.steady:
+			delay += w.overload
+		default:
 			delay += time.Duration(w.rng.Float64() * float64(w.overload))
 		}
 	})
