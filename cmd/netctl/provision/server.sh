@@ -90,7 +90,8 @@ step_probe() {
 	local probe
 	for probe; do
 		case ${probe#*=} in
-		tcp/*) timeout 5 bash -c ': >"/dev/$0"' "${probe#*=}" && echo "${probe%=*}" ;;
+		# The timeout must not include the start of a program, which takes seconds on an overloaded server.
+		tcp/*) if read -rt 5 < <(echo 3>"/dev/${probe#*=}"); then echo "${probe%=*}"; else kill $!; fi ;;
 		udp/*) for _ in 1 2 3; do printf '\n%s\n' "${probe%=*}" >"/dev/${probe#*=}" && sleep 0.2; done ;;
 		esac 2>/dev/null &
 	done
