@@ -9,6 +9,9 @@
 // the client's own namespace or has masqueraded the client. A draining backend has weight 0, so it keeps its
 // established connections and receives no new connections.
 //
+// IPVS recognizes replies by their addresses and ports alone. If a task has reached itself through a virtual IP, and
+// reuses the source port for its own address while IPVS remembers that flow, it therefore receives no reply.
+//
 // The driver owns all IPVS services in a namespace, and removes any service that it did not create.
 package ipvs
 

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/moby/moby/api/types/container"
@@ -55,6 +56,8 @@ type matrix struct {
 	protocols []string
 	servers   []member
 	clients   []member
+	// ownCalls counts the connections of tasks to their own addresses.
+	ownCalls atomic.Uint32
 }
 
 // deployMatrix starts six services in two stacks, and a standalone container.
@@ -236,7 +239,13 @@ func (m *matrix) compare(what string, attempts []attempt, verdict func(attempt) 
 }
 
 func (m *matrix) sent(a attempt) (bool, error) {
-	return reaches(m.Context(), a.client.namespace, a.protocol, a.to)
+	from := anySource
+	if slices.Contains(a.client.addrs, a.to.Addr()) {
+		// If the task has just used the same port for its own virtual IP, IPVS would rewrite the reply.
+		const first, count = 10000, 20000 // below the ephemeral ports
+		from = netip.AddrPortFrom(a.to.Addr(), uint16(first+m.ownCalls.Add(1)%count))
+	}
+	return reaches(m.Context(), a.client.namespace, a.protocol, from, a.to)
 }
 
 // round applies the random labels of a seed, and compares the model with real packets and with netctl trace.

@@ -124,7 +124,7 @@ func httpServer(c *cluster) string {
 func (c *cluster) open(from swarm.Task, protocol string, to netip.AddrPort) (conn *socket.Conn) {
 	c.Helper()
 	labtest.Eventually(c, 30*time.Second, "a connection to "+to.String(), func() (err error) {
-		conn, err = connect(c.Context(), policy.Namespace(from), protocol, to)
+		conn, err = connect(c.Context(), policy.Namespace(from), protocol, anySource, to)
 		return err
 	})
 	c.Cleanup(func() { c.must(conn.Close()) })
@@ -243,7 +243,7 @@ func (c *cluster) query(from swarm.Task, server, name string) (rcode int, err er
 }
 
 func (c *cluster) expect(from swarm.Task, to netip.AddrPort, want bool) error {
-	got, err := reaches(c.Context(), policy.Namespace(from), "tcp", to)
+	got, err := reaches(c.Context(), policy.Namespace(from), "tcp", anySource, to)
 	if err == nil && got != want {
 		return fmt.Errorf("a connection to %s: allowed is %t, want %t", to, got, want)
 	}

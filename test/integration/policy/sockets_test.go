@@ -92,8 +92,11 @@ func echo(t *testing.T, namespace, protocol string, at netip.AddrPort) {
 	})
 }
 
+// anySource lets the kernel select the source address and port.
+var anySource netip.AddrPort
+
 // connect opens a connection and waits for one echo.
-func connect(ctx context.Context, namespace, protocol string, to netip.AddrPort) (*socket.Conn, error) {
+func connect(ctx context.Context, namespace, protocol string, from, to netip.AddrPort) (*socket.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, labtest.Within(10*time.Second))
 	defer cancel()
 	c, err := openSocket(namespace, protocol, to.Addr().Is6())
@@ -102,6 +105,9 @@ func connect(ctx context.Context, namespace, protocol string, to netip.AddrPort)
 	}
 	if protocol == "sctp" && to.Addr().Is6() { // otherwise SCTP ignores the ICMPv6 error
 		err = c.SetsockoptInt(unix.IPPROTO_IPV6, unix.IPV6_RECVERR, 1)
+	}
+	if err == nil && from != anySource {
+		err = c.Bind(sockaddr(from))
 	}
 	if err == nil {
 		_, err = c.Connect(ctx, sockaddr(to))
@@ -131,8 +137,8 @@ func exchange(ctx context.Context, c *socket.Conn) error {
 }
 
 // reaches reports whether a connection succeeds. Every failure except an immediate rejection is an error.
-func reaches(ctx context.Context, namespace, protocol string, to netip.AddrPort) (bool, error) {
-	c, err := connect(ctx, namespace, protocol, to)
+func reaches(ctx context.Context, namespace, protocol string, from, to netip.AddrPort) (bool, error) {
+	c, err := connect(ctx, namespace, protocol, from, to)
 	switch {
 	case err == nil:
 		return true, c.Close()
