@@ -51,9 +51,30 @@ var gauges = []struct {
 	{"NFTABLES LINES", 1, countLines("nft", "list", "ruleset")},
 	{"DISK MIB", 1 << 20, func(_ context.Context, _ *lab.Lab, h lab.Host) (int, error) {
 		var disk syscall.Statfs_t
-		err := syscall.Statfs(h.State, &disk)
-		return int(disk.Blocks-disk.Bfree) * int(disk.Bsize), err
+		diskErr := syscall.Statfs(h.State, &disk)
+		log, err := raftLogBytes(h.State)
+		return int(disk.Blocks-disk.Bfree)*int(disk.Bsize) - log, errors.Join(diskErr, err)
 	}},
+}
+
+// raftLogBytes returns the disk space of a manager's Raft log, or a violation if the log has too many segments.
+//
+// A segment takes 64 MiB from the start, and a manager adds a segment whenever it discards uncommitted entries after an
+// election. The log would therefore look like a leak, and hide smaller leaks. It is checked against its limit instead.
+func raftLogBytes(state string) (int, error) {
+	const maxSegments = 8 + 1 // package raftstore shortens the log only after it has exceeded its limit
+	segments, err := filepath.Glob(filepath.Join(state, "raft", "sealed", "log", "*.wal"))
+	if len(segments) > maxSegments {
+		return 0, Violation{"nothing leaks", fmt.Errorf("the Raft log has %d segments", len(segments))}
+	}
+	total := 0
+	for _, segment := range segments {
+		var file syscall.Stat_t
+		if syscall.Stat(segment, &file) == nil { // a snapshot can remove it at any time
+			total += int(file.Blocks) * 512
+		}
+	}
+	return total, err
 }
 
 // profile returns a gauge for a number in a profile of the daemon.

@@ -1,6 +1,31 @@
 package soak
 
-import "testing"
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+)
+
+func TestRaftLogIsCheckedAgainstItsLimit(t *testing.T) {
+	const size = 64 << 10
+	state := t.TempDir()
+	dir := filepath.Join(state, "raft", "sealed", "log")
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for segments := range 11 {
+		got, err := raftLogBytes(state)
+		if leaks := errors.As(err, new(Violation)); leaks != (segments == 10) || !leaks && got != segments*size {
+			t.Errorf("%d segments: got %d bytes and the error %v", segments, got, err)
+		}
+		segment := filepath.Join(dir, fmt.Sprintf("%d.wal", segments))
+		if err := os.WriteFile(segment, make([]byte, size), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
 
 func TestOnlySteadyGrowthIsALeak(t *testing.T) {
 	for name, c := range map[string]struct {
