@@ -86,7 +86,7 @@ func (l *Lab) hasDisk(h Host) (bool, error) {
 	return slices.Contains(points, h.State), err
 }
 
-// stopDisk stops the host's disk at once: unsynced data is lost, and further writes fail.
+// stopDisk stops the host's processes, and then its disk: unsynced data is lost, and further writes fail.
 func (l *Lab) stopDisk(h Host) error {
 	if l.cfg.Disk == "" {
 		return nil
@@ -99,6 +99,15 @@ func (l *Lab) stopDisk(h Host) error {
 		return fmt.Errorf("stop the disk of %s: %w", h.Name, err)
 	}
 	defer dir.Close()
+	// On ext4, an fsync that overlaps the call can succeed although its data is lost. After a real power cut, no
+	// process is left to acknowledge that write.
+	list, err := l.hostProcesses(h)
+	for _, p := range list {
+		err = errors.Join(err, p.signal(unix.SIGSTOP))
+	}
+	if err != nil {
+		return fmt.Errorf("stop the processes of %s: %w", h.Name, err)
+	}
 	how := uint32(noLogFlush)
 	if _, _, code := unix.Syscall(unix.SYS_IOCTL, dir.Fd(), shutdownCall, uintptr(unsafe.Pointer(&how))); code != 0 {
 		return fmt.Errorf("stop the disk of %s: %w", h.Name, code)
