@@ -99,7 +99,7 @@ func (l *Lab) stopDisk(h Host) error {
 		return fmt.Errorf("stop the disk of %s: %w", h.Name, err)
 	}
 	defer dir.Close()
-	// On ext4, an fsync that overlaps the call can succeed although its data is lost. After a real power cut, no
+	// On ext4, an fsync during the shutdown can succeed although its data is lost. After a real power cut, no
 	// process is left to acknowledge that write.
 	list, err := l.hostProcesses(h)
 	for _, p := range list {
