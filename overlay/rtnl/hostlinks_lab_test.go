@@ -7,9 +7,11 @@ import (
 	"net/netip"
 	"os/exec"
 	"slices"
+	"strings"
 	"testing"
 
 	"shoal/overlay/netns"
+	"shoal/overlay/vxlan"
 )
 
 // TestLabMainRoutes: routes that refuse packets, local ones and those of other tables are left out.
@@ -98,12 +100,23 @@ func TestFloatingAddressesAreNotTheHosts(t *testing.T) {
 	h := hosts(t, 1, 1500)[0]
 	run(t, in(h.host, `sh -ec "
 		ip link add lan type bridge; ip link set lan up
-		ip addr add 10.92.0.1/32 dev lan; ip addr add 10.92.0.2/32 dev lan valid_lft 600 preferred_lft 0
-		ip addr add 10.92.0.80/32 dev lan valid_lft 3 preferred_lft 0
-		ip addr add fd92::80/128 dev lan valid_lft 3 preferred_lft 0 nodad"`))
-	links, err := h.kernel.HostLinks()
-	if err != nil {
-		t.Fatal(err)
+		ip addr add 10.92.0.1/32 dev lan; ip addr add 10.92.0.2/32 dev lan valid_lft 86400 preferred_lft 0"`))
+	// A floating address expires after three seconds, and on Linux 6.1 its route remains. The result counts only if
+	// both addresses still exist afterwards, because the clock of an emulated machine jumps while it reads a file.
+	var links vxlan.HostLinks
+	for attempt, assigned := 0, false; !assigned; attempt++ {
+		if attempt == 5 {
+			t.Fatal("the floating addresses expired during each attempt")
+		}
+		run(t, in(h.host, `sh -ec "
+			ip addr replace 10.92.0.80/32 dev lan valid_lft 3 preferred_lft 0
+			ip addr replace fd92::80/128 dev lan valid_lft 3 preferred_lft 0 nodad"`))
+		var err error
+		if links, err = h.kernel.HostLinks(); err != nil {
+			t.Fatal(err)
+		}
+		after := run(t, in(h.host, "ip addr show dev lan"))
+		assigned = strings.Contains(after, "10.92.0.80/32") && strings.Contains(after, "fd92::80/128")
 	}
 	lan := links.With(netip.MustParseAddr("10.92.0.1"))
 	if fmt.Sprint(lan.Addrs) != "[10.92.0.1 10.92.0.2]" || slices.ContainsFunc(lan.Routes, netip.Prefix.IsSingleIP) {
