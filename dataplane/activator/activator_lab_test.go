@@ -179,11 +179,12 @@ func TestLabHoldExpiresWithoutRelease(t *testing.T) {
 func TestLabReplayNeedsNoRetransmission(t *testing.T) {
 	for _, addr := range []string{"192.0.2.2:80", "[2001:db8::2]:80"} {
 		client, task := pair(t)
-		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-		defer cancel()
 		const once = "add table inet t; add chain inet t c { type filter hook output priority 0; }; " +
 			"add rule inet t c tcp flags == syn numgen inc mod 1000 != 0 drop"
 		must(t, exec.Command("nsenter", "--net="+client, "nft", once).Run())
+		// The timeout starts here, because the clock of an emulated machine jumps while it loads nft.
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		defer cancel()
 		must(t, Hold(ctx, task, time.Now().Add(time.Hour)))
 		recorder, err := Record(task)
 		must(t, err)
