@@ -24,6 +24,7 @@ const diskSteps = `
 	save-image:130,rounds:1,restore-image:130,rounds:1,follow-status:1,rounds:1
 	fill-inbox:1,rounds:1,empty-inbox:1,rounds:1,empty-data:1,rounds:1
 	grow:509,rounds:1,fill-disk:274,free-disk:1,rounds:1
+	single-server:896,grow:38,fill-inbox:967,rounds:793,empty-inbox:344,fill-disk:484,free-disk:1,rounds:1
 	save-image:130,rounds:1,clone-slow:130,clone-manager:1`
 
 // TestDisksKeepTheNewestData runs the disk steps of test/soak/edits on fake nodes with real disks.

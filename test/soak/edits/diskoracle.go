@@ -39,6 +39,8 @@ type diskRun struct {
 	surviving map[int]bool
 	// knownProblems contains the problems that status showed when all surviving records were last served.
 	knownProblems map[string]bool
+	// deletedFiles contains the unique names of the files that the application deleted when it emptied a volume.
+	deletedFiles []string
 	// largest is the largest size that the application's volumes have had, in bytes.
 	largest     int64
 	emptied     bool
@@ -433,8 +435,8 @@ func (d *diskRun) copiesAreCheap(ctx context.Context) error {
 	})
 }
 
-// judgeFullDisk accepts a full disk only if the copies contain the last instance of a record, and status names them.
-// The current copy of a running application must give way in any case.
+// judgeFullDisk accepts a full disk only if the copies contain the last instance of a record or of an emptied volume's
+// file, and status names them. The current copy of a running application must give way in any case.
 func (d *diskRun) judgeFullDisk(ctx context.Context, host int) error {
 	outside := map[int]bool{}
 	for path, records := range d.databases(0, 1, 2) {
@@ -453,5 +455,24 @@ func (d *diskRun) judgeFullDisk(ctx context.Context, host int) error {
 		d.search.count("full disks with the last copy of a record")
 		return nil
 	}
+	needed := func(s api.StandbyStatus) bool { return d.keepsDeletedFile(host, s.ID) && d.offersRemoval(ctx, s.ID) }
+	if !dispensable && slices.ContainsFunc(copies, needed) {
+		d.search.count("full disks with the last copy of a deleted file")
+		return nil
+	}
 	return d.describe(ctx, "a write keeps failing for lack of space that copies use", "on", d.Hosts[host].Name)
+}
+
+func (d *diskRun) keepsDeletedFile(host int, copyID string) (found bool) {
+	walk(filepath.Join(d.Hosts[host].State, copiesDir, copyID), func(path string, _ *syscall.Stat_t) {
+		found = found || slices.Contains(d.deletedFiles, filepath.Base(path))
+	})
+	return found
+}
+
+// offersRemoval reports whether status shows the command that deletes a copy.
+func (d *diskRun) offersRemoval(ctx context.Context, copyID string) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(d.problems(ctx))), func(text string) bool {
+		return strings.Contains(text, "netctl volume rm --standby "+copyID)
+	})
 }

@@ -251,6 +251,9 @@ func (d *diskRun) empty(dir string) error {
 	entries, err := os.ReadDir(d.task.dirs[dir])
 	for _, e := range entries {
 		err = errors.Join(err, os.RemoveAll(filepath.Join(d.task.dirs[dir], e.Name())))
+		if e.Name() != recordFile { // the oracle follows its records instead
+			d.deletedFiles = append(d.deletedFiles, e.Name())
+		}
 	}
 	return err
 }
