@@ -2,6 +2,8 @@ package api
 
 import (
 	"slices"
+	"strings"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 )
@@ -82,10 +84,33 @@ func (m *VolumeMove) Aborted(reason string) *VolumeMove {
 // OldCopyMark separates a volume's name from the time of the move in the name of its old copy.
 const OldCopyMark = ".moved-"
 
-// OldCopyName returns the name under which the source keeps a volume after the move. It shortens a long name, so that
-// the result is a valid file name.
+const oldCopyTime = "20060102-150405"
+
+// oldCopyPrefix shortens a long name, so that the name of the old copy is a valid file name.
+func oldCopyPrefix(volume string) string { return volume[:min(len(volume), 220)] + OldCopyMark }
+
+// OldCopyName returns the name under which the source keeps a volume after the move.
 func (m *VolumeMove) OldCopyName(volume string) string {
-	return volume[:min(len(volume), 220)] + OldCopyMark + m.CreatedAt.UTC().Format("20060102-150405")
+	return oldCopyPrefix(volume) + m.CreatedAt.UTC().Format(oldCopyTime)
+}
+
+// NewestOldCopy returns the name of the node's newest old copy of a volume and the time of its move, or zero values.
+func (n *Node) NewestOldCopy(volume string) (name string, movedAt time.Time) {
+	if n.Volumes == nil {
+		return "", time.Time{}
+	}
+	prefix := oldCopyPrefix(volume)
+	first, _ := slices.BinarySearch(n.Volumes.Local, prefix)
+	for _, candidate := range n.Volumes.Local[first:] {
+		suffix, isOldCopy := strings.CutPrefix(candidate, prefix)
+		if !isOldCopy {
+			break
+		}
+		if at, err := time.Parse(oldCopyTime, suffix); err == nil { // the names are sorted by time
+			name, movedAt = candidate, at
+		}
+	}
+	return name, movedAt
 }
 
 // ObjectID returns the ID.

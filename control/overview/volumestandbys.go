@@ -100,7 +100,7 @@ func (f *Findings) ofStandby(v View, s *api.VolumeStandby, to *api.Node) Problem
 	case localvolumes.IsReplaced(v, s):
 		p.Code = problem.StandbyReplaced
 	case s.Stopped != "":
-		p.Code, p.Since, p.Reason = problem.StandbyStopped, s.UpdatedAt, s.Stopped
+		p.Code, p.Since, p.Reason = problem.StandbyStopped, s.UpdatedAt, s.Stopped+localvolumes.NewerThan(v, s)
 	case r.Failure == api.StandbyNoSpace, r.Failure == api.StandbyNoSourceSpace:
 		p.Code = problem.StandbySpace
 	case r.Failure == api.StandbyPauseExceeded:

@@ -111,10 +111,18 @@ func stoppedAdvice(v View, volume string) string {
 		volume)
 }
 
+// reachableStandby returns the result of NewestStandby if its node is up, and otherwise nil.
+func reachableStandby(v View, volume, nodeID string) *api.VolumeStandby {
+	if s := NewestStandby(v, volume, nodeID); s != nil && !orchestrate.Down(v.Node(s.To)) {
+		return s
+	}
+	return nil
+}
+
 // failoverAdvice returns the instruction that replaces a lost copy with its standby copy, or "" if that is impossible.
 func failoverAdvice(v View, volume, nodeID string) string {
-	s := NewestStandby(v, volume, nodeID)
-	if s == nil || orchestrate.Down(v.Node(s.To)) {
+	s := reachableStandby(v, volume, nodeID)
+	if s == nil {
 		return ""
 	}
 	return fmt.Sprintf("use %s with `netctl volume failover %s`", describeStandby(v, s), copyArgs(v, volume, nodeID))

@@ -178,7 +178,8 @@ func unavailable(v View, volume, nodeID string) string {
 			"swarm, or %s", what, host, replace(v, volume, nodeID))
 	case n.MayRunTasks() && failoverAdvice(v, volume, nodeID) != "":
 		return fmt.Sprintf("%s is on node %s, which is down, but may still be running its tasks: bring it back into "+
-			"the swarm, or %s", what, host, failoverAdvice(v, volume, nodeID))
+			"the swarm, or %s%s", what, host, failoverAdvice(v, volume, nodeID),
+			newerData(v, volume, nodeID, reachableStandby(v, volume, nodeID)))
 	case n.MayRunTasks():
 		return fmt.Sprintf("%s is on node %s, which is down, but may still be running its tasks: bring it back "+
 			"into the swarm, or run `netctl node rm --force %[2]s` if the node is lost or has left", what, host)
@@ -213,14 +214,16 @@ func replace(v View, volume, nodeID string) string {
 	if failover != "" && len(unknownCopies(v, volume)) > 0 { // the operator may have intended a new start
 		failover += ", or " + release
 	}
+	advice := cmp.Or(failover, fmt.Sprintf("restore a backup with `netctl volume import %s NODE`, or %s", volume,
+		release))
+	offered := cmp.Or(reachableStandby(v, volume, nodeID), foundStandby(v, volume))
 	if others := unboundCopies(v, volume); len(others) > 0 && !slices.Contains(others, nodeID) {
-		return fmt.Sprintf("use the copy on %s with `netctl volume move --no-copy %s %[1]s`, or %[3]s",
+		advice = fmt.Sprintf("use the copy on %s with `netctl volume move --no-copy %s %[1]s`, or %[3]s",
 			Ref(v, volume, others[0]), args, cmp.Or(failover, release))
+	} else if b := bindingOn(v, volume, nodeID); b != nil && b.Live {
+		advice = fmt.Sprintf("restore its backup with `netctl backup restore %s`, or %s", volume, release)
 	}
-	if b := bindingOn(v, volume, nodeID); b != nil && b.Live {
-		return fmt.Sprintf("restore its backup with `netctl backup restore %s`, or %s", volume, release)
-	}
-	return cmp.Or(failover, fmt.Sprintf("restore a backup with `netctl volume import %s NODE`, or %s", volume, release))
+	return advice + newerData(v, volume, nodeID, offered)
 }
 
 // copyArgs returns the command-line arguments that select a node's copy.

@@ -231,10 +231,10 @@ func AfterImport(v View, volume, fromID string, to *api.Node) (ops []api.Op, res
 	result.Hostname = to.Description.Hostname
 	var lost []string
 	for _, b := range activeBindings(v, volume) {
-		if n := v.Node(b.NodeID); b.NodeID == to.ID {
+		if b.NodeID == to.ID {
 			return nil, api.VolumeImport{Hostname: result.Hostname}
-		} else if (fromID == "" || fromID == b.NodeID) &&
-			(orchestrate.Down(n) || b.Confirmed && n.LacksLocalVolume(volume)) {
+		}
+		if (fromID == "" || fromID == b.NodeID) && isMissing(v, b) {
 			lost = append(lost, b.NodeID)
 		}
 		result.BoundTo = append(result.BoundTo, hostname(v, volume, b.NodeID))

@@ -149,7 +149,7 @@ func LostVolume(v View, s *api.Service, t *api.Task) (string, *api.VolumeStandby
 		if b == nil || !orchestrate.Down(v.Node(b.NodeID)) && !v.Node(b.NodeID).LacksLocalVolume(volume) {
 			continue
 		}
-		if standby := NewestStandby(v, volume, b.NodeID); standby != nil && !orchestrate.Down(v.Node(standby.To)) {
+		if standby := reachableStandby(v, volume, b.NodeID); standby != nil {
 			return volume, standby
 		}
 	}

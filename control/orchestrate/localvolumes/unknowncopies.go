@@ -107,11 +107,16 @@ func releaseUnknownCopies(v View, volume, nodeID string) (ops []api.Op) {
 	return ops
 }
 
-// foundAdvice is like failoverAdvice for the newest unknown copy, whichever node was its source.
-func foundAdvice(v View, volume string) string {
-	s := newestWhere(v, volume, func(s *api.VolumeStandby) bool {
+// foundStandby returns the newest unknown copy on a node that is up, whichever node was its source, or nil.
+func foundStandby(v View, volume string) *api.VolumeStandby {
+	return newestWhere(v, volume, func(s *api.VolumeStandby) bool {
 		return s.Stopped == stoppedFound && !isActive(v, volume, s.From) && !orchestrate.Down(v.Node(s.To))
 	})
+}
+
+// foundAdvice is like failoverAdvice for the result of foundStandby.
+func foundAdvice(v View, volume string) string {
+	s := foundStandby(v, volume)
 	if s == nil {
 		return ""
 	}
