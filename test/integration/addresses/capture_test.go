@@ -23,6 +23,19 @@ type packet struct {
 	head     []byte // the beginning of the frame's payload
 }
 
+// resetFrom returns the sender of a TCP reset, or the zero value for any other packet.
+func (p packet) resetFrom() netip.AddrPort {
+	const flagsOffset, resetFlag = 13, 0x04
+	protocol, segment := p.head[9], p.head[20:] // no packet in the lab has IP options
+	if p.from.Is6() {
+		protocol, segment = p.head[6], p.head[40:]
+	}
+	if protocol != unix.IPPROTO_TCP || segment[flagsOffset]&resetFlag == 0 {
+		return netip.AddrPort{}
+	}
+	return netip.AddrPortFrom(p.from, binary.BigEndian.Uint16(segment))
+}
+
 // capture records the packets that the interfaces of a namespace receive, and that keep accepts. The returned function
 // ends the capture, and fails the test if the kernel has dropped a packet.
 func (c *cluster) capture(namespace string, keep func(packet) bool) (stop func() []packet) {
@@ -59,7 +72,7 @@ func (c *cluster) capture(namespace string, keep func(packet) bool) (stop func()
 
 func readPackets(fd int, names map[int]string, keep func(packet) bool, ended <-chan struct{}) (packets []packet) {
 	for isLast := false; ; {
-		var frame [64]byte
+		var frame [74]byte // the headers of Ethernet, IPv6 and TCP
 		_, from, _ := unix.Recvfrom(fd, frame[:], 0) // it fails if no packet is pending
 		link, received := from.(*unix.SockaddrLinklayer)
 		switch {

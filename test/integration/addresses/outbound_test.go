@@ -37,7 +37,7 @@ func (c *cluster) serveOutside(addr netip.Addr) {
 	var packets, queries net.PacketConn
 	c.must(netns.Do(c.lab.RoutedClient().NamespacePath(), func() (err error) {
 		var errs [3]error
-		listener, errs[0] = net.Listen("tcp", at(80))
+		listener, errs[0] = (&net.ListenConfig{KeepAlive: 5 * time.Second}).Listen(c.Context(), "tcp", at(80))
 		packets, errs[1] = net.ListenPacket("udp", at(80))
 		queries, errs[2] = net.ListenPacket("udp", at(53))
 		return errors.Join(errs[:]...)
@@ -112,11 +112,25 @@ func (c *cluster) isRejected(t swarm.Task, to netip.Addr) {
 	}
 }
 
-// onlyFrom fails the test if the router receives a packet for the client from other addresses while run runs.
+// serverPeers returns the remote ends of the TCP connections that the servers behind the router still know.
+func (c *cluster) serverPeers() (peers []netip.AddrPort) {
+	for line := range strings.Lines(c.run(c.lab.RoutedClient(), "ss --no-header --tcp --numeric state connected")) {
+		fields := strings.Fields(line)
+		peer, err := netip.ParseAddrPort(fields[len(fields)-1])
+		c.must(err)
+		peers = append(peers, peer)
+	}
+	return peers
+}
+
+// onlyFrom fails the test if the router receives a packet for the client from other addresses while run runs. A
+// previous gateway may reset its earlier connections, because the server still sends packets on them.
 func (c *cluster) onlyFrom(addrs []netip.Addr, run func()) {
 	c.Helper()
+	earlier := c.serverPeers()
 	stop := c.capture(c.lab.Router().NamespacePath(), func(p packet) bool {
-		return p.link == lab.ClientLink && slices.Contains(lab.ClientAddrs(), p.to)
+		return p.link == lab.ClientLink && slices.Contains(lab.ClientAddrs(), p.to) &&
+			!slices.Contains(earlier, p.resetFrom())
 	})
 	run()
 	sources := map[netip.Addr]int{}
@@ -182,6 +196,11 @@ func TestOutboundAddress(t *testing.T) {
 	})
 	c.step("a floating address", func(c *cluster) {
 		c.must(failover.Create(c.Context(), c.lab, "out", outAddrs))
+		for _, to := range lab.ClientAddrs() { // the server will send keepalive probes to the previous gateway
+			idle, err := c.dial(namespaceOf(task), "tcp", netip.AddrPortFrom(to, 80))
+			c.must(err)
+			defer idle.Close()
+		}
 		c.update("mail", labeled(labels.Outbound, "@out"))
 		c.leavesFrom(task, outAddrs)
 		c.onlyFrom(outAddrs, func() { c.startTasksThroughFailures(task) })
