@@ -31,7 +31,8 @@ const (
 	stepOffer step = "offer"
 	// stepLive sends the changes while the containers run.
 	stepLive step = "live"
-	// stepFinal sends the changes that the source has captured while the containers were paused.
+	// stepFinal sends the changes that the source has captured while the containers were paused. It measures the
+	// volumes again.
 	stepFinal step = "final"
 )
 

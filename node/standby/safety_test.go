@@ -153,6 +153,25 @@ func TestShrunkenSourceKeepsTheCopy(t *testing.T) {
 	}
 }
 
+// The checks of disk space and of lost data use the size of a copy, which must not depend on when its data was written.
+func TestSizeIncludesGrowthDuringTheRound(t *testing.T) {
+	t.Parallel()
+	const size = 3 << 20
+	for _, to := range []string{"target", "source"} {
+		for earlierRounds := range 3 {
+			p := newPair(t, to)
+			for range earlierRounds {
+				p.round("")
+			}
+			grow := func() error { return p.write("data", "photos", strings.Repeat("p", size)) }
+			p.duringPause.Store(&grow)
+			if report := p.round(""); report.Size < size {
+				t.Errorf("round %d to %s reports %d bytes, want at least %d", earlierRounds+1, to, report.Size, size)
+			}
+		}
+	}
+}
+
 func TestCopyGivesWayOnAFullDisk(t *testing.T) {
 	t.Parallel()
 	need.Root(t)

@@ -261,11 +261,19 @@ func (s *sender) prepare(ctx context.Context) (err error) {
 				return err
 			}
 		}
+		// The volumes may have grown since the offer.
+		if err := s.measure(ctx); err != nil {
+			return err
+		}
 		return s.numberRound(ctx)
 	}
 	if s.reply.Unchanged {
 		return nil
 	}
+	return s.measure(ctx)
+}
+
+func (s *sender) measure(ctx context.Context) error {
 	for _, source := range s.sources {
 		size, err := treecopy.Measure(ctx, source.Mountpoint)
 		if err != nil {

@@ -143,7 +143,10 @@ func (r *round) update(ctx context.Context, size treecopy.Usage) error {
 	if err != nil {
 		return err
 	}
-	final.Usage = size
+	// The source measures after the pause, so a deletion since then must not count. Earlier releases send no size.
+	if final.Usage.Allocated < size.Allocated {
+		final.Usage = size
+	}
 	return r.commit(1-r.c.Newest, final)
 }
 
