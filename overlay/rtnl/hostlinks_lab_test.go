@@ -96,28 +96,32 @@ func TestRoutesOfOtherTables(t *testing.T) {
 	}
 }
 
+// linksWithFloatingAddresses reads the links while lan has two floating addresses. They expire after three seconds, and
+// on Linux 6.1 their routes remain. The clock of an emulated machine can jump that far, which requires another attempt.
+func linksWithFloatingAddresses(t *testing.T, h *node) vxlan.HostLinks {
+	for range 5 {
+		run(t, in(h.host, `sh -ec "
+			ip addr replace 10.92.0.80/32 dev lan valid_lft 3 preferred_lft 0
+			ip addr replace fd92::80/128 dev lan valid_lft 3 preferred_lft 0 nodad"`))
+		links, err := h.kernel.HostLinks()
+		if err != nil {
+			t.Fatal(err)
+		}
+		after := run(t, in(h.host, "ip addr show dev lan"))
+		if strings.Contains(after, "10.92.0.80/32") && strings.Contains(after, "fd92::80/128") {
+			return links
+		}
+	}
+	t.Fatal("the floating addresses expired during each attempt")
+	return nil
+}
+
 func TestFloatingAddressesAreNotTheHosts(t *testing.T) {
 	h := hosts(t, 1, 1500)[0]
 	run(t, in(h.host, `sh -ec "
 		ip link add lan type bridge; ip link set lan up
 		ip addr add 10.92.0.1/32 dev lan; ip addr add 10.92.0.2/32 dev lan valid_lft 86400 preferred_lft 0"`))
-	// A floating address expires after three seconds, and on Linux 6.1 its route remains. The result counts only if
-	// both addresses still exist afterwards, because the clock of an emulated machine jumps while it reads a file.
-	var links vxlan.HostLinks
-	for attempt, assigned := 0, false; !assigned; attempt++ {
-		if attempt == 5 {
-			t.Fatal("the floating addresses expired during each attempt")
-		}
-		run(t, in(h.host, `sh -ec "
-			ip addr replace 10.92.0.80/32 dev lan valid_lft 3 preferred_lft 0
-			ip addr replace fd92::80/128 dev lan valid_lft 3 preferred_lft 0 nodad"`))
-		var err error
-		if links, err = h.kernel.HostLinks(); err != nil {
-			t.Fatal(err)
-		}
-		after := run(t, in(h.host, "ip addr show dev lan"))
-		assigned = strings.Contains(after, "10.92.0.80/32") && strings.Contains(after, "fd92::80/128")
-	}
+	links := linksWithFloatingAddresses(t, h)
 	lan := links.With(netip.MustParseAddr("10.92.0.1"))
 	if fmt.Sprint(lan.Addrs) != "[10.92.0.1 10.92.0.2]" || slices.ContainsFunc(lan.Routes, netip.Prefix.IsSingleIP) {
 		t.Errorf("got the addresses %v and the routes %v", lan.Addrs, lan.Routes)
