@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"testing"
 	"time"
 
@@ -22,7 +23,7 @@ import (
 )
 
 var (
-	seed      = flag.Uint64("edits.seed", 0, "seed of the sequences (default: a random seed)")
+	seed      = flag.Uint64("edits.seed", 0, "seed of the sequences (default: SHOAL_SOAK_SEED, or a random seed)")
 	duration  = flag.Duration("edits.time", 2*time.Minute, "time after which no further batch of sequences begins")
 	release   = flag.Int("edits.release", 0, "number of the release whose disks to test (default: the current build)")
 	labNumber = flag.Int("edits.lab", 0, "number that selects the lab's directory and subnet, for concurrent runs")
@@ -68,7 +69,8 @@ func TestLabDisksKeepTheNewestData(t *testing.T) {
 }
 
 func seededRandom(t *testing.T) *rand.Rand {
-	*seed = cmp.Or(*seed, 1+rand.Uint64N(1_000_000))
+	inherited, _ := strconv.ParseUint(os.Getenv("SHOAL_SOAK_SEED"), 10, 64) // 0 if it is not set
+	*seed = cmp.Or(*seed, inherited, 1+rand.Uint64N(1_000_000))
 	t.Log("seed", *seed)
 	return rand.New(rand.NewPCG(*seed, 0))
 }
