@@ -313,20 +313,6 @@ func (d *diskRun) olderDataIsNamed(ctx context.Context) error {
 	})
 }
 
-// newestIsServed checks the result of a failover.
-func (d *diskRun) newestIsServed(ctx context.Context) error {
-	newest := slices.Max(append(sorted(d.surviving), 0))
-	return await(ctx, func() error {
-		if err := d.findTask(ctx); err != nil {
-			return err
-		}
-		if d.task == nil || newest > 0 && !readRecords(d.task.database())[newest] {
-			return d.describe(ctx, "the failover that status offers does not serve the newest record", newest)
-		}
-		return nil
-	})
-}
-
 // copiesContinue requests rounds until another file than the database contains the newest record.
 func (d *diskRun) copiesContinue(ctx context.Context) error {
 	return await(ctx, func() error {
@@ -435,8 +421,9 @@ func (d *diskRun) copiesAreCheap(ctx context.Context) error {
 	})
 }
 
-// judgeFullDisk accepts a full disk only if the copies contain the last instance of a record or of an emptied volume's
-// file, and status names them. The current copy of a running application must give way in any case.
+// judgeFullDisk accepts a full disk only if the copies contain the last instance of a record, or a file that the
+// application has deleted, and status names them. Shoal cannot know whether a deleted file also exists elsewhere. The
+// current copy of a running application must give way in any case.
 func (d *diskRun) judgeFullDisk(ctx context.Context, host int) error {
 	outside := map[int]bool{}
 	for path, records := range d.databases(0, 1, 2) {
@@ -449,7 +436,7 @@ func (d *diskRun) judgeFullDisk(ctx context.Context, host int) error {
 		return err
 	}
 	dispensable := d.task != nil && slices.ContainsFunc(copies, func(s api.StandbyStatus) bool {
-		return s.To == d.Hosts[host].Name && s.Stopped == "" && !s.Time.IsZero()
+		return s.To == d.Hosts[host].Name && isCurrent(s)
 	})
 	if !dispensable && len(d.missingFrom(outside)) > 0 && d.newProblems(ctx) != "" {
 		d.search.count("full disks with the last copy of a record")
@@ -457,7 +444,7 @@ func (d *diskRun) judgeFullDisk(ctx context.Context, host int) error {
 	}
 	needed := func(s api.StandbyStatus) bool { return d.keepsDeletedFile(host, s.ID) && d.offersRemoval(ctx, s.ID) }
 	if !dispensable && slices.ContainsFunc(copies, needed) {
-		d.search.count("full disks with the last copy of a deleted file")
+		d.search.count("full disks with a copy of a deleted file")
 		return nil
 	}
 	return d.describe(ctx, "a write keeps failing for lack of space that copies use", "on", d.Hosts[host].Name)

@@ -4,11 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"net/url"
 	"os"
 	"path/filepath"
-	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -49,20 +50,24 @@ const singleServer = "single-server"
 
 // diskSteps do to a running application what years of operation do. Their sequences need their own cluster.
 var diskSteps = map[string]func(*diskRun, context.Context) error{
-	singleServer:    func(*diskRun, context.Context) error { return nil },
-	"rounds":        (*diskRun).rounds,
-	"save-image":    func(d *diskRun, ctx context.Context) error { return d.saveImage(ctx, d.worker()) },
-	"restore-image": (*diskRun).restoreImage,
-	"follow-status": (*diskRun).followStatus,
-	"clone-worker":  func(d *diskRun, ctx context.Context) error { return d.clone(ctx, d.worker(), 0) },
-	"clone-slow":    func(d *diskRun, ctx context.Context) error { return d.clone(ctx, d.worker(), slowLink) },
-	"clone-manager": func(d *diskRun, ctx context.Context) error { return d.clone(ctx, 0, 0) },
-	"fill-inbox":    func(d *diskRun, _ context.Context) error { return d.grow(inboxDir, 1) },
-	"empty-inbox":   func(d *diskRun, _ context.Context) error { return d.empty(inboxDir) },
-	"empty-data":    (*diskRun).emptyDatabase,
-	"grow":          func(d *diskRun, _ context.Context) error { return d.grow(mediaDir, 10+d.random.IntN(35)) },
-	"fill-disk":     (*diskRun).fillDisk,
-	"free-disk":     (*diskRun).freeDisks,
+	singleServer: func(*diskRun, context.Context) error { return nil },
+	"rounds":     (*diskRun).rounds,
+	"save-image": func(d *diskRun, ctx context.Context) error { return d.saveImage(ctx, d.worker()) },
+	"save-images": func(d *diskRun, ctx context.Context) error {
+		return errors.Join(d.saveImage(ctx, 1), d.saveImage(ctx, 2))
+	},
+	"restore-image":  func(d *diskRun, ctx context.Context) error { return d.restoreImage(ctx, d.worker()) },
+	"restore-source": func(d *diskRun, ctx context.Context) error { return d.restoreImage(ctx, d.source) },
+	"follow-status":  (*diskRun).followStatus,
+	"clone-worker":   func(d *diskRun, ctx context.Context) error { return d.clone(ctx, d.worker(), 0) },
+	"clone-slow":     func(d *diskRun, ctx context.Context) error { return d.clone(ctx, d.worker(), slowLink) },
+	"clone-manager":  func(d *diskRun, ctx context.Context) error { return d.clone(ctx, 0, 0) },
+	"fill-inbox":     func(d *diskRun, _ context.Context) error { return d.grow(inboxDir, 1) },
+	"empty-inbox":    func(d *diskRun, _ context.Context) error { return d.empty(inboxDir) },
+	"empty-data":     (*diskRun).emptyDatabase,
+	"grow":           func(d *diskRun, _ context.Context) error { return d.grow(mediaDir, 10+d.random.IntN(35)) },
+	"fill-disk":      (*diskRun).fillDisk,
+	"free-disk":      (*diskRun).freeDisks,
 }
 
 // GenerateDisks returns the sequence of a seed. It interleaves a few stories, so that each fault has its preconditions
@@ -78,6 +83,7 @@ func GenerateDisks(seed uint64) (sequence []soak.Step) {
 		stories = append(stories, strings.Fields(pick(random,
 			"save-image rounds restore-image rounds follow-status",
 			"save-image rounds restore-image follow-status",
+			"save-images rounds restore-source follow-status "+pick(random, "", "rounds")+" restore-source follow-status",
 			"save-image rounds "+pick(random, "clone-worker", "clone-slow", "clone-slow", "clone-manager"),
 			"fill-inbox rounds empty-inbox rounds",
 			"rounds empty-data rounds",
@@ -161,15 +167,19 @@ func (d *diskRun) saveImage(ctx context.Context, host int) error {
 	return d.Machines.SaveDisk(ctx, host, saved.file)
 }
 
-func (d *diskRun) restoreImage(ctx context.Context) error {
-	host := d.worker()
+func (d *diskRun) restoreImage(ctx context.Context, host int) error {
 	if d.images[host] == nil {
 		host = 3 - host
 	}
 	if d.images[host] == nil {
 		return nil
 	}
-	saved, elsewhere := pick(d.random, d.images[host]...), d.recordsOn(0, 3-host)
+	saved := pick(d.random, d.images[host]...)
+	// The files of an unfinished first round can be from different moments, so Shoal never offers them.
+	_, elsewhere, err := d.splitRecords(ctx, 3-host, isIncomplete)
+	if err != nil {
+		return err
+	}
 	d.logf("  %s of %s has the records %v", filepath.Base(saved.file), d.Hosts[host].Name, sorted(saved.records))
 	d.forget(func(record int) bool { return !saved.records[record] && !elsewhere[record] })
 	d.search.count("restored images")
@@ -179,40 +189,26 @@ func (d *diskRun) restoreImage(ctx context.Context) error {
 	return await(ctx, func() error { return d.reachesNodes(ctx) })
 }
 
-var failoverAdvice = regexp.MustCompile(`netctl volume failover((?: --\w+ \S+)*) ([\w-]+)`)
-
-// followStatus runs the failover that status offers for a waiting task.
-func (d *diskRun) followStatus(ctx context.Context) error {
-	if d.task != nil {
-		return nil
+// splitRecords returns the records in the selected standby copies on a host, and the records in its other databases.
+func (d *diskRun) splitRecords(ctx context.Context, host int, selected func(api.StandbyStatus) bool) (
+	inside, outside map[int]bool, err error,
+) {
+	copies, err := d.copies(ctx)
+	inside, outside = map[int]bool{}, map[int]bool{}
+	for path, records := range d.databases(host) {
+		contains := func(s api.StandbyStatus) bool { return selected(s) && strings.Contains(path, s.ID) }
+		if slices.ContainsFunc(copies, contains) {
+			maps.Copy(inside, records)
+		} else {
+			maps.Copy(outside, records)
+		}
 	}
-	var command []string
-	if err := await(ctx, func() error {
-		if err := d.findTask(ctx); err != nil || d.task != nil {
-			return err
-		}
-		status := d.newProblems(ctx)
-		if command = failoverAdvice.FindStringSubmatch(status); command == nil {
-			if len(d.surviving) == 0 {
-				return errFinished
-			}
-			return &fault{kind: "a task waits, and status offers no failover", detail: status}
-		}
-		query, options := url.Values{"name": {command[2]}}, strings.Fields(command[1])
-		for i := 0; i < len(options); i += 2 {
-			query.Set(strings.TrimPrefix(options[i], "--"), options[i+1])
-		}
-		if err := d.post(ctx, routes.VolumeFailover.Path()+"?"+query.Encode(), nil, nil); err != nil {
-			return &fault{kind: "the failover that status offers is rejected", detail: status + err.Error()}
-		}
-		return nil
-	}); err != nil || d.task != nil {
-		return err
-	}
-	d.logf("  %s", command[0])
-	d.search.count("failovers")
-	return d.newestIsServed(ctx)
+	return inside, outside, err
 }
+
+func isIncomplete(s api.StandbyStatus) bool { return s.Time.IsZero() }
+
+func isCurrent(s api.StandbyStatus) bool { return s.Stopped == "" && !s.Time.IsZero() }
 
 // grow adds files that never change. It stops before the application and a local copy could fill the disk.
 func (d *diskRun) grow(dir string, percent int) error {
@@ -265,11 +261,13 @@ func (d *diskRun) emptyDatabase(ctx context.Context) error {
 		return nil
 	}
 	d.emptied = true
-	if err := d.empty(databaseDir); err != nil {
+	deleted := readRecords(d.task.database())
+	copied, _, err := d.splitRecords(ctx, d.target(), isCurrent)
+	if err := errors.Join(err, d.empty(databaseDir)); err != nil {
 		return err
 	}
-	remaining := d.recordsOn(0, 1, 2)
-	d.forget(func(record int) bool { return !remaining[record] })
+	// Shoal notices a deletion only by comparing the volume with its current copy.
+	d.forget(func(record int) bool { return deleted[record] && !copied[record] })
 	return d.round(ctx)
 }
 
