@@ -148,21 +148,26 @@ func (d *diskRun) findTask(ctx context.Context) error {
 	return nil
 }
 
+// saysTasksWait matches the problems that keep a task from starting. Other problems can exist while a task restarts.
+var saysTasksWait = regexp.MustCompile(`is waiting for|its tasks wait`)
+
 // settle waits until the application runs, or until status has explained for some time why it does not.
 func (d *diskRun) settle(ctx context.Context) error {
-	var status string
 	var since time.Time
 	return await(ctx, func() error {
 		if err := d.findTask(ctx); err != nil || d.task != nil {
 			return err
 		}
-		if now := d.newProblems(ctx); now == "" || status == "" {
-			status, since = now, time.Now()
-		} else if time.Since(since) > 2*time.Second {
-			d.logOnce("the task waits: " + now)
+		switch status := d.newProblems(ctx); {
+		case !saysTasksWait.MatchString(status):
+			since = time.Time{}
+		case since.IsZero():
+			since = time.Now()
+		case time.Since(since) > 2*time.Second:
+			d.logOnce("the task waits: " + status)
 			return nil
 		}
-		return &fault{kind: "the application does not run, and status does not say why"}
+		return d.describe(ctx, "the application does not run, and status does not say why")
 	})
 }
 
