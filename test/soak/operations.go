@@ -190,7 +190,8 @@ func (c *cluster) otherHost(names ...string) lab.Host {
 func (c *cluster) databaseHost(ctx context.Context) (lab.Host, error) {
 	text, err := c.output(ctx, c.manager(), "volume ls --all-nodes", nil)
 	for line := range strings.Lines(text) {
-		if f := strings.Fields(line); len(f) > 2 && f[0] == "soak_data" && slices.Contains(f, "bound") {
+		// The fifth column is the status. The description of a stopped standby copy can also contain the word.
+		if f := strings.Fields(line); len(f) > 4 && f[0] == "soak_data" && f[4] == "bound" {
 			return c.Lab.Host(f[1])
 		}
 	}
