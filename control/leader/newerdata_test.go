@@ -38,7 +38,8 @@ func (m *diskModel) addData(kind string) (command string) {
 	command = "netctl volume failover --standby found data"
 	if kind == "own" {
 		report.From, command = "n1", "`netctl volume failover data`"
-		m.commit(api.Create(&api.VolumeStandby{ID: kind, Volumes: report.Volumes, From: "n1", To: "n2", Stopped: "off"}))
+		s := &api.VolumeStandby{ID: kind, Volumes: report.Volumes, From: "n1", To: "n2", Stopped: "off"}
+		m.commit(api.Create(s))
 	}
 	m.node("n2", func(n *api.Node) { n.Standbys = append(slices.Clone(n.Standbys), report) })
 	return command

@@ -72,7 +72,7 @@ func (c *cluster) capture(namespace string, keep func(packet) bool) (stop func()
 
 func readPackets(fd int, names map[int]string, keep func(packet) bool, ended <-chan struct{}) (packets []packet) {
 	for isLast := false; ; {
-		var frame [74]byte // the headers of Ethernet, IPv6 and TCP
+		var frame [74]byte                           // the headers of Ethernet, IPv6 and TCP
 		_, from, _ := unix.Recvfrom(fd, frame[:], 0) // it fails if no packet is pending
 		link, received := from.(*unix.SockaddrLinklayer)
 		switch {

@@ -83,7 +83,8 @@ func GenerateDisks(seed uint64) (sequence []soak.Step) {
 		stories = append(stories, strings.Fields(pick(random,
 			"save-image rounds restore-image rounds follow-status",
 			"save-image rounds restore-image follow-status",
-			"save-images rounds restore-source follow-status "+pick(random, "", "rounds")+" restore-source follow-status",
+			"save-images rounds restore-source follow-status "+pick(random, "", "rounds")+
+				" restore-source follow-status",
 			"save-image rounds "+pick(random, "clone-worker", "clone-slow", "clone-slow", "clone-manager"),
 			"fill-inbox rounds empty-inbox rounds",
 			"rounds empty-data rounds",
