@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"os"
 	"regexp"
-	"slices"
 	"strconv"
 	"time"
 
@@ -26,19 +25,27 @@ func (c *cluster) keepStandbys(ctx context.Context) error {
 	return c.run(ctx, "volume default-standby 15m")
 }
 
+// databaseVolumes returns the volumes of all databases by the name of their host.
+func (c *cluster) databaseVolumes(ctx context.Context) (map[string][]string, error) {
+	database, err := c.databaseHost(ctx)
+	projectHosts, projectErr := c.projectHosts(ctx)
+	volumes := map[string][]string{database.Name: {"soak_data"}}
+	for _, name := range projectHosts {
+		volumes[name] = append(volumes[name], "project_dir-data")
+	}
+	return volumes, errors.Join(err, projectErr)
+}
+
 // isolateDatabase moves the database to the worker that has no standalone container, and requests a standby copy. It
 // returns that worker, and the volumes of all databases on it.
 func (c *cluster) isolateDatabase(ctx context.Context) (h lab.Host, volumes []string, err error) {
-	h, volumes = c.Lab.Hosts()[Hosts-1], []string{"soak_data"}
+	h = c.Lab.Hosts()[Hosts-1]
 	from, err := c.databaseHost(ctx)
 	if err == nil && from != h {
 		err = c.run(ctx, "volume move soak_data "+h.Name)
 	}
-	projectHosts, projectErr := c.projectHosts(ctx)
-	if slices.Contains(projectHosts, h.Name) {
-		volumes = append(volumes, "project_dir-data")
-	}
-	return h, volumes, errors.Join(err, projectErr, c.keepStandbys(ctx), c.run(ctx, "service update --detach "+
+	all, listErr := c.databaseVolumes(ctx)
+	return h, all[h.Name], errors.Join(err, listErr, c.keepStandbys(ctx), c.run(ctx, "service update --detach "+
 		"--label-add shoal.volume.standby=10m --label-add shoal.volume.pause=5s soak_db"))
 }
 

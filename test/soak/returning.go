@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -58,12 +60,11 @@ func (c *cluster) emptyDiskReturns(ctx context.Context) error {
 // oldDiskReturns restores a manager or a worker to a state from before a deployment and a restart. It spares the
 // databases, which would lose writes.
 func (c *cluster) oldDiskReturns(ctx context.Context) error {
-	database, err := c.databaseHost(ctx)
-	spared, projectErr := c.projectHosts(ctx)
-	if err := errors.Join(err, projectErr); err != nil {
+	volumes, err := c.databaseVolumes(ctx)
+	if err != nil {
 		return err
 	}
-	h, file := c.otherHost(append(spared, database.Name)...), c.path("disk.img")
+	h, file := c.otherHost(slices.Collect(maps.Keys(volumes))...), c.path("disk.img")
 	c.avoided = h.Name
 	err = errors.Join(c.Lab.SaveDisk(ctx, h, file), c.Lab.StopDaemon(ctx, h), c.Lab.StartDaemon(ctx, h),
 		c.Lab.Ready(ctx), c.deployNewer(ctx))

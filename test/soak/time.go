@@ -113,7 +113,7 @@ func (c *cluster) switchOff(ctx context.Context) error {
 		c.avoided = h.Name
 		off, running = []lab.Host{h}, slices.DeleteFunc(off, func(other lab.Host) bool { return other == h })
 	}
-	database, err := c.databaseHost(ctx)
+	volumes, err := c.databaseVolumes(ctx)
 	for _, h := range off {
 		fmt.Fprintf(c.Log, "      %s is off for %d days\n", h.Name, 2*season/day)
 		err = errors.Join(err, c.cutPower(ctx, h))
@@ -129,7 +129,7 @@ func (c *cluster) switchOff(ctx context.Context) error {
 	}
 	for _, h := range off {
 		if !h.Manager() {
-			if err := c.replaceExpiredWorker(ctx, h, h == database); err != nil {
+			if err := c.replaceExpiredWorker(ctx, h, volumes[h.Name]); err != nil {
 				return err
 			}
 		}
@@ -147,7 +147,8 @@ func (c *cluster) switchOff(ctx context.Context) error {
 	return nil
 }
 
-func (c *cluster) replaceExpiredWorker(ctx context.Context, h lab.Host, hasDatabase bool) error {
+// replaceExpiredWorker joins the host as a new node, and binds the volumes on its disk to that node.
+func (c *cluster) replaceExpiredWorker(ctx context.Context, h lab.Host, volumes []string) error {
 	err := c.await(ctx, "a report of the expired certificate", func(ctx context.Context) error {
 		text, err := c.output(ctx, h, "info --format {{.Swarm.Error}}", nil)
 		if err == nil && !strings.Contains(text, "certificate expired") {
@@ -158,12 +159,14 @@ func (c *cluster) replaceExpiredWorker(ctx context.Context, h lab.Host, hasDatab
 	if err == nil {
 		err = c.leaveAndJoin(ctx, h, "node rm --force ")
 	}
-	if err != nil || !hasDatabase {
-		return err
+	for _, name := range volumes {
+		if err == nil {
+			err = c.await(ctx, "the new binding of "+name, func(ctx context.Context) error {
+				return c.run(ctx, "volume move --no-copy "+name+" "+h.Name)
+			})
+		}
 	}
-	return c.await(ctx, "the new binding of the database", func(ctx context.Context) error {
-		return c.run(ctx, "volume move --no-copy soak_data "+h.Name)
-	})
+	return err
 }
 
 func (c *cluster) useToken(ctx context.Context, token string) error {
