@@ -24,6 +24,9 @@ const rtnlFeatureTests = "^TestLab(WireGuard.*|NothingInTheClear|Subinterfaces)$
 // ipv6Packets matches the slowest part of the load balancers' test suite.
 const ipv6Packets = "^TestLabSuite$/^packets$/^IPv6$"
 
+// iptablesParity matches more than a third of the settings with which the datapaths are compared.
+const iptablesParity = "^TestMatrix$/^iptables-"
+
 // machines lists the lab tests that also run under Debian's kernel: those that need what this machine's kernel lacks
 // (IPVS, ipvlan, SCTP, WireGuard, NFS), and those that show whether an older kernel accepts the eBPF programs.
 // The machine with the most work comes first.
@@ -70,7 +73,9 @@ var moreMachines = []machine{
 		{"./test/integration/ports", "^TestLabDatagrams$", ""},
 	}},
 	{"ipvlan", "", []selection{{"./test/integration/addresses", "^TestServiceOnIPvlan$", ""}}},
-	{"parity", "", []selection{{"./test/integration/parity", "^TestMatrix$", ""}}},
+	// One machine would need nearly all of its CPU time limit for the whole matrix.
+	{"parity", "", []selection{{"./test/integration/parity", "^TestMatrix$", iptablesParity}}},
+	{"parity-iptables", "", []selection{{"./test/integration/parity", iptablesParity, ""}}},
 	// This machine adds an encrypted network behind NAT and inside a VPN.
 	{"underlays", "", []selection{{"./test/e2e", "^TestUnderlays$", ""}}},
 	// For nftables the kernel's version makes little difference between the families.
