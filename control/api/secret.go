@@ -6,6 +6,9 @@ import (
 	"reflect"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"shoal/control/api/labels"
+	"shoal/internal/filearchive"
 )
 
 // The kinds of files for tasks.
@@ -76,7 +79,14 @@ func (c *Config) Content() swarm.SecretSpec {
 
 // SameContent reports whether tasks read the same from two secrets or configs.
 func SameContent(a, b swarm.SecretSpec) bool {
-	return subtle.ConstantTimeCompare(a.Data, b.Data) == 1 && reflect.DeepEqual(a.Templating, b.Templating)
+	if !reflect.DeepEqual(a.Templating, b.Templating) {
+		return false
+	}
+	if subtle.ConstantTimeCompare(a.Data, b.Data) == 1 {
+		return true
+	}
+	// Tasks read the files of a project's archive, and not its compressed bytes.
+	return labels.InProject(a.Labels) && labels.InProject(b.Labels) && filearchive.SameFiles(a.Data, b.Data)
 }
 
 // NewFileObject returns a secret or config with the content.

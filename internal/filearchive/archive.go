@@ -1,5 +1,5 @@
 // Package filearchive defines the archives in which the files of a Compose project reach the nodes. An archive is a
-// tar file of one file or directory. It contains no times or owners, so equal files yield equal bytes.
+// tar file of one file or directory. It contains no times or owners, so equal files yield equal tar files.
 //
 // A small archive is compressed, and is the content of a secret. A large archive is split into the blobs of an image,
 // and its secret contains only the name of that image.
@@ -34,6 +34,10 @@ const (
 	// maxNames bounds the sum of all paths and link targets, which stay in memory.
 	maxNames = 32 << 20
 )
+
+// compressionLevel is higher than gzip's default, whose output grew by 3% in Go 1.27. Files that were within MaxPacked
+// in an earlier release must still fit.
+const compressionLevel = 8
 
 // StateDir is the directory of a volume in which the node records what it has unpacked. No archive contains it.
 const StateDir = ".shoal-files"
@@ -139,14 +143,17 @@ func Encode(entries []Entry) ([]byte, error) {
 		return nil, err
 	}
 	var out bytes.Buffer
-	compressed := gzip.NewWriter(&out)
+	compressed, err := gzip.NewWriterLevel(&out, compressionLevel)
+	if err != nil {
+		return nil, err
+	}
 	w := tar.NewWriter(compressed)
 	for _, e := range entries {
 		if err := writeEntry(w, e); err != nil {
 			return nil, err
 		}
 	}
-	err := errors.Join(w.Close(), compressed.Close())
+	err = errors.Join(w.Close(), compressed.Close())
 	if out.Len() > MaxPacked {
 		return nil, fmt.Errorf("%w: %d KiB after compression, and the limit is %d KiB", ErrTooLarge, out.Len()>>10,
 			(MaxPacked+1)>>10)
@@ -182,6 +189,22 @@ func Decode(archive []byte) ([]Entry, error) {
 		}
 		e.Data, err = io.ReadAll(r)
 		return err
+	})
+}
+
+// gzipTrailerSize is the size of the checksum and the length of the uncompressed data, which end a gzip file.
+const gzipTrailerSize = 8
+
+// SameFiles reports whether two untrusted small archives are valid and contain the same entries. Their bytes can
+// differ, because the output of gzip depends on the version of Go.
+func SameFiles(a, b []byte) bool {
+	if len(a) < gzipTrailerSize || !bytes.HasSuffix(b, a[len(a)-gzipTrailerSize:]) {
+		return false // most changes need no decompression
+	}
+	first, errFirst := Decode(a)
+	second, errSecond := Decode(b)
+	return errFirst == nil && errSecond == nil && slices.EqualFunc(first, second, func(x, y Entry) bool {
+		return x.Path == y.Path && x.Mode == y.Mode && bytes.Equal(x.Data, y.Data)
 	})
 }
 

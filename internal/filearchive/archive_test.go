@@ -102,3 +102,16 @@ func TestInvalidArchivesAreRejected(t *testing.T) {
 		t.Errorf("an archive that exceeds a secret: %v", err)
 	}
 }
+
+func TestSameFilesDoesNotTrustTheTrailer(t *testing.T) {
+	archive, other := pack(t, map[string]fs.FileMode{"a": 0o644}), pack(t, map[string]fs.FileMode{"b": 0o644})
+	if !SameFiles(archive, bytes.Clone(archive)) {
+		t.Error("an archive differs from its copy")
+	}
+	copy(other[len(other)-gzipTrailerSize:], archive[len(archive)-gzipTrailerSize:])
+	for _, different := range [][]byte{other, nil, archive[:3], archive[len(archive)/2:]} {
+		if SameFiles(archive, different) || SameFiles(different, archive) {
+			t.Errorf("the archive equals %q", different)
+		}
+	}
+}

@@ -59,7 +59,7 @@ var layers = map[string]int{
 
 // sameLayer lists the allowed imports between packages of the same layer.
 var sameLayer = map[string][]string{
-	"control/api":            {"internal/input", "control/api/labels"},
+	"control/api":            {"internal/input", "internal/filearchive", "control/api/labels"},
 	"control/api/labels":     {"internal/input"},
 	"control/api/validate":   {"control/api", "control/api/labels"},
 	"control/api/problem":    {"control/api", "control/api/labels"},
