@@ -36,7 +36,7 @@ function frames(content: (data: Uint8Array) => void): (data: Uint8Array) => void
   return (data) => {
     framed ??= (data[0] ?? 0) < 4;
     if (!framed) return content(data);
-    for (let at = 0; at < data.length; ) {
+    for (let at = 0; at < data.length;) {
       const piece = data.subarray(at, at + (left || headerBytes - header.length));
       at += piece.length;
       if (left > 0) {

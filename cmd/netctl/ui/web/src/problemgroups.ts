@@ -33,7 +33,7 @@ export function groupProblems(list: Problem[], hostname: (nodeID?: string) => st
   const withoutID = (p: Problem, text = "") => text.replaceAll(p.NodeID ?? "", "NODE");
   // Managers of older releases send no Code.
   const code = (p: Problem) => p.Code ?? [noun(p), predicate(p), withoutID(p, p.Advice)];
-  const groups = new Map<string, ProblemGroup["members"]>(); // the tests run on Node.js 18, which lacks Map.groupBy
+  const groups = new Map<string, ProblemGroup["members"]>();
   for (const p of list) {
     let key = isAboutNode(p) && name(p) ? JSON.stringify([code(p), p.Severity, p.Remedy]) : p.ID;
     // A node can report a code several times, such as for two ports. Each report goes to another group.

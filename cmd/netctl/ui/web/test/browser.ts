@@ -32,7 +32,7 @@ const timeoutMs = Number(process.env.BROWSER_TIMEOUT_MS ?? 90_000);
 
 /** Repeats a check until it no longer throws. */
 export async function eventually<T>(check: () => Promise<T>): Promise<T> {
-  for (const deadline = Date.now() + timeoutMs; ; ) {
+  for (const deadline = Date.now() + timeoutMs; ;) {
     try {
       return await check();
     } catch (error) {
