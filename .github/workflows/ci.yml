@@ -15,7 +15,7 @@ jobs:
     timeout-minutes: 90
     # The tests require Debian 12 and root. containerd cannot create its snapshots on the container's own overlayfs.
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --privileged --init --cgroupns host
       volumes: [/run, /tmp, /var/tmp, /var/lib/containerd, "/lib/modules:/host-modules:ro"]
     steps:
@@ -23,6 +23,8 @@ jobs:
         with:
           fetch-depth: 0 # the upgrade tests build earlier releases
           persist-credentials: false
+      - uses: actions/setup-node@v6
+        with: {node-version: 26}
       - run: git config --global --add safe.directory "$PWD"
       # modprobe needs the modules of the running kernel. /lib/modules itself must be writable, because the tests
       # install Debian's kernel for their virtual machines.

@@ -14,7 +14,7 @@ jobs:
           persist-credentials: false
       # A release uses no cache, so that no earlier run can affect its programs.
       - uses: actions/setup-go@v6
-        with: {go-version: "1.26", check-latest: true, cache: false}
+        with: {go-version: "1.27", check-latest: true, cache: false}
       - run: make audit release
       - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --generate-notes bin/release/*
         env:

@@ -87,9 +87,10 @@ func located(raw []byte, err error) error {
 	if !errors.As(err, &syntax) || syntax.Offset < 1 || syntax.Offset > int64(len(raw)) {
 		return err
 	}
-	before := raw[:syntax.Offset-1]
+	r, size := utf8.DecodeLastRune(raw[:syntax.Offset]) // the offset follows the unexpected character
+	before := raw[:int(syntax.Offset)-size]
 	line := bytes.Count(before, []byte("\n")) + 1
-	switch r, _ := utf8.DecodeRune(raw[syntax.Offset-1:]); {
+	switch {
 	case strings.ContainsRune("“”„‘’«»'", r):
 		return fmt.Errorf(`line %d: %c is not a valid JSON quote: use "`, line, r)
 	case r == '/' || r == '#':

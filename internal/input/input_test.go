@@ -2,6 +2,7 @@ package input
 
 import (
 	"encoding/binary"
+	"fmt"
 	"reflect"
 	"slices"
 	"strings"
@@ -109,6 +110,21 @@ func TestJSONSaysWhatIsWrong(t *testing.T) {
 	} {
 		if err := JSON([]byte(text), new(any)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %s", text, err, want)
+		}
+	}
+}
+
+func TestJSONNamesACharacterOfAnyLength(t *testing.T) {
+	const valid = `{"a": [true, -1.5e3, null], "b": {}}`
+	for _, r := range "\x7fé\u200b€😀" {
+		for at := 1; at <= len(valid); at++ {
+			if strings.Count(valid[:at], `"`)%2 == 1 {
+				continue // a string may contain the character
+			}
+			text, want := valid[:at]+string(r)+valid[at:], fmt.Sprintf("line 1: unexpected character %+q", r)
+			if err := JSON([]byte(text), new(any)); err == nil || err.Error() != want {
+				t.Errorf("%q: %v, want %s", text, err, want)
+			}
 		}
 	}
 }

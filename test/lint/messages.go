@@ -19,6 +19,7 @@ var textMatchers = map[string]string{
 	"cmd/netctl/stack.go:Format":                  "compose-go",
 	"cmd/netctl/stackfile/buildprogress.go:print": "BuildKit",
 	"cmd/netctl/stackfile/locate.go":              "compose-go, the YAML parser, and Docker's fixed wording",
+	"cmd/netctl/stackfile/model.go":               "the schema of compose-go",
 	"cmd/shoal-build/main.go:Format":              "BuildKit",
 	"control/certs/keys.go:parsePair":             "crypto/tls",
 	"control/raftnode/hclog.go":                   "hashicorp/raft",

@@ -137,7 +137,9 @@ func keysOfType(typ reflect.Type, path string, into map[string]bool) {
 	case reflect.Struct:
 		for field := range typ.Fields() {
 			key, _, _ := strings.Cut(field.Tag.Get("yaml"), ",")
-			if field.IsExported() && key != "-" && field.Name != "Extensions" {
+			if field.Anonymous {
+				keysOfType(field.Type, path, into)
+			} else if field.IsExported() && key != "-" && field.Name != "Extensions" {
 				keysOfType(field.Type, path+"."+cmp.Or(key, strings.ToLower(field.Name)), into)
 			}
 		}
@@ -155,7 +157,7 @@ func keysOfSchema(root, node mapping, path string, into map[string]bool) {
 	for key := range node.at("properties") {
 		keysOfSchema(root, node.at("properties", key), path+"."+key, into)
 	}
-	below := node.items("oneOf")
+	below := slices.Concat(node.items("oneOf"), node.items("allOf"))
 	for pattern := range node.at("patternProperties") {
 		if pattern != "^x-" {
 			below = append(below, node.at("patternProperties", pattern))

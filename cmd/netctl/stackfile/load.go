@@ -18,7 +18,6 @@ import (
 
 	composecli "github.com/compose-spec/compose-go/v2/cli"
 	"github.com/compose-spec/compose-go/v2/loader"
-	"github.com/compose-spec/compose-go/v2/template"
 	"github.com/compose-spec/compose-go/v2/types"
 	oldloader "github.com/docker/cli/cli/compose/loader"
 	oldtypes "github.com/docker/cli/cli/compose/types"
@@ -120,22 +119,6 @@ func (s Source) variables(dir string) (types.Mapping, error) {
 }
 
 func (f files) projectName() string { return cmp.Or(loader.NormalizeProjectName(f.Name), "stack") }
-
-// model merges the files.
-func (f files) model(ctx context.Context, option func(*loader.Options)) (_ mapping, err error) {
-	defer explainPanic(&err)
-	inserted := f.meter()
-	model, err := loader.LoadModelWithContext(ctx, f.details, func(o *loader.Options) {
-		o.SetProjectName(f.projectName(), true)
-		o.Interpolate.Substitute = func(text string, lookup template.Mapping) (string, error) {
-			return template.Substitute(text, f.prescan.private.recording(inserted.of(lookup)))
-		}
-	}, option)
-	if err != nil {
-		err = fmt.Errorf("%w%s", err, f.prescan.hint)
-	}
-	return model, cmp.Or(inserted.check("the Compose files"), err)
-}
 
 // explainPanic makes an error of it when a parser meets a value of a type that it has not checked.
 func explainPanic(err *error) {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"reflect"
 	"regexp"
 	"slices"
 	"strconv"
@@ -101,18 +100,17 @@ func Locate(name, text string, values map[string]string, err error) Problems {
 	return problems
 }
 
-var position = regexp.MustCompile(`line \d+|<unknown position>`)
-
-// syntaxError returns the text of a YAML error. The library's parser counts lines from 0, unlike its scanner. The type
-// of these errors is not exported.
+// syntaxError returns the text of a YAML error. The library's own text lacks the start of the construct that it was
+// reading.
 func syntaxError(err error) string {
-	if reflect.TypeOf(err).Name() != "ParserError" {
+	e, ok := errors.AsType[*yaml.LoadError](err)
+	if !ok || e.Mark.Line == 0 {
 		return err.Error()
 	}
-	return position.ReplaceAllStringFunc(err.Error(), func(text string) string {
-		line, _ := strconv.Atoi(strings.TrimPrefix(text, "line ")) // line 0 is printed as an unknown position
-		return fmt.Sprint("line ", line+1)
-	})
+	if e.ContextMsg == "" {
+		return fmt.Sprintf("yaml: line %d: %s", e.Mark.Line, e.Message)
+	}
+	return fmt.Sprintf("yaml: %s at line %d: line %d: %s", e.ContextMsg, e.ContextMark.Line, e.Mark.Line, e.Message)
 }
 
 // statedLines match the line number in a syntax error, best first. The parser names the start of the construct that it

@@ -245,6 +245,9 @@ func (s *prescan) open(name string) ([]mapping, error) {
 
 func (s *prescan) follow(at place, documents []mapping) error {
 	for _, m := range documents {
+		if err := checkNoExtraContainers(m); err != nil {
+			return err
+		}
 		for _, name := range sorted(m.at("services")) {
 			if err := s.service(at, []mapping{m}, name); err != nil {
 				return err

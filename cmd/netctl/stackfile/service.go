@@ -68,6 +68,7 @@ var waysOut = map[string][]string{
 	"attach both services to the same external network": {"external_links"},
 	"list the devices under the key devices":            {"device_cgroup_rules"},
 	"run these commands in the entrypoint":              {"post_start", "pre_stop"},
+	"run the umask command in the entrypoint":           {"umask"},
 	"mount the socket with volumes":                     {"use_api_socket"},
 	"run it as a service with an image":                 {"provider", "models"},
 	"set limits with cpus and mem_limit": {"blkio_config", "cpu_count", "cpu_percent", "cpu_period", "cpu_quota",
@@ -250,6 +251,11 @@ func (s *service) networks() {
 				s.cannot("networks.%s.%s is not supported for services: connect to the service by name", key, choice)
 			}
 		}
+		if s.at("networks", key)["use_service_name_alias"] == false {
+			s.cannot("networks.%s.use_service_name_alias must be true, because the name of a service always "+
+				"resolves: remove this key", key)
+		}
+		s.at("networks", key).take("use_service_name_alias")
 		if name := s.at("networks", key)["interface_name"]; s.at("networks", key).take("interface_name") {
 			s.at("networks", key, "driver_opts")[api.InterfaceNameOption] = name
 		}

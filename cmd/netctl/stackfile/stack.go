@@ -243,7 +243,7 @@ func mappingOf(p *types.Project) (mapping, error) {
 		return nil, err
 	}
 	wholeNumbers(map[string]any(top))
-	top.take("name")
+	top.take("name", "models")
 	for name, service := range p.Services {
 		m := top.at("services", name)
 		maps.DeleteFunc(m, func(_ string, value any) bool { return value == nil })

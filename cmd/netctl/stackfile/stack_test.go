@@ -116,7 +116,7 @@ func TestRefusals(t *testing.T) {
 // TestWaysOutAreKeys keeps the table in step with compose-go.
 func TestWaysOutAreKeys(t *testing.T) {
 	keys := map[string]bool{}
-	for field := range reflect.TypeFor[types.ServiceConfig]().Fields() {
+	for _, field := range reflect.VisibleFields(reflect.TypeFor[types.ServiceConfig]()) {
 		key, _, _ := strings.Cut(field.Tag.Get("yaml"), ",")
 		keys[key] = true
 	}

@@ -75,10 +75,10 @@ func appendEscaped(dst, text []byte) []byte {
 		switch short := strings.IndexByte(shortEscaped, text[0]); {
 		case short >= 0:
 			dst = append(dst, '\\', shortEscapes[short])
-		case size == 1, r == '\u2028', r == '\u2029':
+		case r < utf8.RuneSelf, r == '\u2028', r == '\u2029':
 			dst = append(dst, '\\', 'u', hex[r>>12], hex[r>>8&15], hex[r>>4&15], hex[r&15])
 		default:
-			dst = append(dst, text[:size]...)
+			dst = utf8.AppendRune(dst, r)
 		}
 		text = text[size:]
 	}

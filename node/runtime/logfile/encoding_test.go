@@ -39,7 +39,7 @@ func FuzzDecode(f *testing.F) {
 	const end = `","stream":"stdout","time":"2026-01-02T12:00:00.5+01:00"}` + "\n"
 	for _, text := range []string{
 		"plain", `\ud83d\ude00`, `\ud83d`, `\/`, `\x`, `\u00E9`, `\u+0e9`, `\u12`, `\`, "<&>", "\x01", "\xff", `a"b`,
-		`a","log":"b`,
+		`a","log":"b`, `\ufffd`,
 	} {
 		f.Add([]byte(logKey + text + end))
 	}

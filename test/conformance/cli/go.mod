@@ -1,12 +1,12 @@
 // The newest docker CLI, for the conformance tests.
 module shoal/test/conformance/cli
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/docker/cli v29.10.2+incompatible
 	github.com/spf13/cobra v1.10.2
-	github.com/spf13/pflag v1.0.10
+	github.com/spf13/pflag v1.1.0
 )
 
 require (

@@ -1,7 +1,7 @@
 // The newest Go client of Docker, for the conformance tests.
 module shoal/test/conformance/goclient
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/moby/moby/api v1.57.1

@@ -1,17 +1,16 @@
 // Watchtower, for the conformance tests: it replaces containers whose image has a newer version.
 module shoal/test/conformance/watchtower
 
-go 1.26.0
+go 1.27.0
 
 tool github.com/containrrr/watchtower
-
-require github.com/containrrr/watchtower v1.7.1 // indirect
 
 require (
 	github.com/Microsoft/go-winio v0.4.17 // indirect
 	github.com/beorn7/perks v1.0.1 // indirect
 	github.com/cespare/xxhash/v2 v2.2.0 // indirect
 	github.com/containrrr/shoutrrr v0.8.0 // indirect
+	github.com/containrrr/watchtower v1.7.1 // indirect
 	github.com/distribution/reference v0.5.0 // indirect
 	github.com/docker/cli v24.0.7+incompatible // indirect
 	github.com/docker/distribution v2.8.3+incompatible // indirect

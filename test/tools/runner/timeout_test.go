@@ -25,7 +25,7 @@ func TestPasses(t *testing.T) {}
 // TestCrashIsNamedAndSparesSeparateTests uses the real go test, because the events of a crash are not documented.
 func TestCrashIsNamedAndSparesSeparateTests(t *testing.T) {
 	t.Chdir(t.TempDir())
-	if err := errors.Join(os.MkdirAll(workDir, 0o755), os.WriteFile("go.mod", []byte("module p\ngo 1.26\n"), 0o644),
+	if err := errors.Join(os.MkdirAll(workDir, 0o755), os.WriteFile("go.mod", []byte("module p\ngo 1.27\n"), 0o644),
 		os.WriteFile("p_test.go", []byte(crashingTests), 0o644)); err != nil {
 		t.Fatal(err)
 	}

@@ -1,0 +1,36 @@
+package stackfile
+
+import (
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/compose-spec/compose-go/v2/types"
+)
+
+// A failed part of the schema makes its valid keys look unknown too, so the error could name the wrong key.
+func TestSchemaErrorNamesTheWrongKey(t *testing.T) {
+	for _, field := range reflect.VisibleFields(reflect.TypeFor[types.ServiceConfig]()) {
+		key, _, _ := strings.Cut(field.Tag.Get("yaml"), ",")
+		if field.Anonymous || field.Name == "Extensions" || key == "image" || key == "extends" {
+			continue
+		}
+		for text, want := range map[string]string{
+			key + "z: a":   "services.web additional properties '" + key + "z' not allowed",
+			key + ": [[]]": key,
+		} {
+			_, err := LoadPasted(t.Context(), "shop", "services: {web: {image: a, "+text+"}}", nil, false)
+			if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "'image'") {
+				t.Errorf("%s: got %v, want %s", text, err, want)
+			}
+		}
+	}
+}
+
+func TestFileWithManyValuesLoads(t *testing.T) {
+	list := "[" + strings.Repeat("a,", entriesMax) + "]"
+	text := "services: {web: {image: a}}\n" + repeated(30, "x-%d-%d: "+list+"\n") // 150,000 values
+	if _, err := LoadPasted(t.Context(), "shop", text, nil, false); err != nil {
+		t.Error(err)
+	}
+}
