@@ -134,18 +134,18 @@ func withTrailer(content []byte) []byte {
 
 // checked removes the checksum. A part of a checksum, or data after it, means damage.
 func checked(raw []byte) ([]byte, error) {
-	at := bytes.LastIndex(raw, []byte(trailerMark))
+	content, _, hasTrailer := bytes.CutLast(raw, []byte(trailerMark))
 	switch {
 	case len(raw) == 0:
 		return nil, fmt.Errorf("%w: it is empty", ErrDamaged)
-	case at < 0 && bytes.HasSuffix(raw, []byte(trailerEnd)):
+	case !hasTrailer && bytes.HasSuffix(raw, []byte(trailerEnd)):
 		return nil, fmt.Errorf("%w: its checksum is malformed", ErrDamaged)
-	case at < 0:
+	case !hasTrailer:
 		return raw, nil
-	case !bytes.Equal(raw, withTrailer(raw[:at])):
+	case !bytes.Equal(raw, withTrailer(content)):
 		return nil, fmt.Errorf("%w: its checksum does not match", ErrDamaged)
 	}
-	return raw[:at], nil
+	return content, nil
 }
 
 // replace replaces the file and sets its modification time to changed, unless that is zero.

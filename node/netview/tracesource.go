@@ -144,9 +144,9 @@ func splitPort(to string) (host, port string) {
 	if _, err := netip.ParseAddr(strings.Trim(to, "[]")); err == nil {
 		return strings.Trim(to, "[]"), ""
 	}
-	i := strings.LastIndexByte(to, ':')
-	if i < 0 {
+	host, port, found := strings.CutLast(to, ":")
+	if !found {
 		return to, ""
 	}
-	return strings.Trim(to[:i], "[]"), to[i+1:]
+	return strings.Trim(host, "[]"), port
 }

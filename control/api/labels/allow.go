@@ -168,17 +168,17 @@ func parseAllowEntry(label, text string) (e AllowEntry, err error) {
 	case strings.Contains(text, "://"):
 		return e, errors.New("use a name and a port instead of a URL, as in example.com:443")
 	}
-	if i := strings.LastIndexByte(text, '/'); i >= 0 {
-		if protocol := strings.ToLower(text[i+1:]); protocol == "tcp" || protocol == "udp" || protocol == "sctp" {
-			e.Protocol, text = protocol, text[:i]
+	if rest, suffix, found := strings.CutLast(text, "/"); found {
+		if protocol := strings.ToLower(suffix); protocol == "tcp" || protocol == "udp" || protocol == "sctp" {
+			e.Protocol, text = protocol, rest
 		}
 	}
 	if _, isPrefix := parseAllowPrefix(text); !isPrefix && strings.Contains(text, ":") {
-		i := strings.LastIndexByte(text, ':')
-		if err := e.readPorts(text[i+1:]); err != nil {
+		peer, ports, _ := strings.CutLast(text, ":")
+		if err := e.readPorts(ports); err != nil {
 			return e, err
 		}
-		text = text[:i]
+		text = peer
 	}
 	return e, e.readPeer(label, text)
 }
