@@ -1,8 +1,10 @@
 package containers
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"math"
 	"time"
 
@@ -179,7 +181,9 @@ func (s *Store) awaitStart(ctx context.Context, e *entry, began time.Time) error
 		select {
 		case <-news:
 		case <-ctx.Done():
-			return api.Errorf(api.Unavailable, "the container did not start within %s: %s", startTimeout, status.Err)
+			cause := cmp.Or(status.Err, fmt.Sprintf("it is still in the state %s: check the log of shoald",
+				cmp.Or(status.State, swarm.TaskStateNew)))
+			return api.Errorf(api.Unavailable, "the container did not start within %s: %s", startTimeout, cause)
 		}
 	}
 }
