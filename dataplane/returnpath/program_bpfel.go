@@ -12,6 +12,14 @@ import (
 	"github.com/cilium/ebpf"
 )
 
+// Names of all BPF objects in the ELF.
+//
+// Used for safe lookups in a Collection or CollectionSpec.
+const (
+	programProgFromEntry = "from_entry"
+	programProgToEntry   = "to_entry"
+)
+
 // loadProgram returns the embedded CollectionSpec for program.
 func loadProgram() (*ebpf.CollectionSpec, error) {
 	reader := bytes.NewReader(_ProgramBytes)
@@ -32,7 +40,7 @@ func loadProgram() (*ebpf.CollectionSpec, error) {
 //	*programMaps
 //
 // See ebpf.CollectionSpec.LoadAndAssign documentation for details.
-func loadProgramObjects(obj interface{}, opts *ebpf.CollectionOptions) error {
+func loadProgramObjects(obj any, opts *ebpf.CollectionOptions) error {
 	spec, err := loadProgram()
 	if err != nil {
 		return err

@@ -99,6 +99,36 @@ type bpfUdpPeers struct {
 	Direct uint32
 }
 
+// Names of all BPF objects in the ELF.
+//
+// Used for safe lookups in a Collection or CollectionSpec.
+const (
+	bpfMapConnections      = "connections"
+	bpfMapDatagrams        = "datagrams"
+	bpfMapEnded            = "ended"
+	bpfMapFailed           = "failed"
+	bpfMapOlder            = "older"
+	bpfMapOpened           = "opened"
+	bpfMapPaths            = "paths"
+	bpfMapStreams          = "streams"
+	bpfMapTables           = "tables"
+	bpfProgAccount         = "account"
+	bpfProgConnect4        = "connect4"
+	bpfProgConnect6        = "connect6"
+	bpfProgGetpeername4    = "getpeername4"
+	bpfProgGetpeername6    = "getpeername6"
+	bpfProgRecvmsg4        = "recvmsg4"
+	bpfProgRecvmsg6        = "recvmsg6"
+	bpfProgRelease         = "release"
+	bpfProgSendmsg4        = "sendmsg4"
+	bpfProgSendmsg6        = "sendmsg6"
+	bpfVarBtfAlgorithmFlag = "btf_algorithm_flag"
+	bpfVarBtfEntryFlag     = "btf_entry_flag"
+	bpfVarBtfEntryKind     = "btf_entry_kind"
+	bpfVarBtfServiceEntry  = "btf_service_entry"
+	bpfVarBtfServiceKey    = "btf_service_key"
+)
+
 // loadBpf returns the embedded CollectionSpec for bpf.
 func loadBpf() (*ebpf.CollectionSpec, error) {
 	reader := bytes.NewReader(_BpfBytes)
@@ -119,7 +149,7 @@ func loadBpf() (*ebpf.CollectionSpec, error) {
 //	*bpfMaps
 //
 // See ebpf.CollectionSpec.LoadAndAssign documentation for details.
-func loadBpfObjects(obj interface{}, opts *ebpf.CollectionOptions) error {
+func loadBpfObjects(obj any, opts *ebpf.CollectionOptions) error {
 	spec, err := loadBpf()
 	if err != nil {
 		return err

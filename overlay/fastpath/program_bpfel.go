@@ -216,6 +216,71 @@ type bpfTraffic struct {
 	Bytes   [2]uint64
 }
 
+// Names of all BPF objects in the ELF.
+//
+// Used for safe lookups in a Collection or CollectionSpec.
+const (
+	bpfMapAddresses                = "addresses"
+	bpfMapCarried                  = "carried"
+	bpfMapChoices                  = "choices"
+	bpfMapDecisions                = "decisions"
+	bpfMapDetours                  = "detours"
+	bpfMapDirectHosts              = "direct_hosts"
+	bpfMapDirectPorts              = "direct_ports"
+	bpfMapFrontends                = "frontends"
+	bpfMapHops                     = "hops"
+	bpfMapHosts                    = "hosts"
+	bpfMapKernelClients            = "kernel_clients"
+	bpfMapKernelOpens              = "kernel_opens"
+	bpfMapLease                    = "lease"
+	bpfMapNeighbors                = "neighbors"
+	bpfMapOuterIds                 = "outer_ids"
+	bpfMapPorts                    = "ports"
+	bpfMapSilentNodes              = "silent_nodes"
+	bpfMapSilentSince              = "silent_since"
+	bpfMapSlots                    = "slots"
+	bpfMapSources                  = "sources"
+	bpfMapSynCounts                = "syn_counts"
+	bpfMapVteps6                   = "vteps6"
+	bpfMapWays                     = "ways"
+	bpfProgFromBridge              = "from_bridge"
+	bpfProgFromGateway             = "from_gateway"
+	bpfProgFromTask                = "from_task"
+	bpfProgFromWire                = "from_wire"
+	bpfProgToBridge                = "to_bridge"
+	bpfProgToTask                  = "to_task"
+	bpfProgToWire                  = "to_wire"
+	bpfVarBtfCtMark                = "btf_ct_mark"
+	bpfVarBtfPortFlag              = "btf_port_flag"
+	bpfVarBtfPortKind              = "btf_port_kind"
+	bpfVarBtfSharedConst           = "btf_shared_const"
+	bpfVarCfgBridgeIfindex         = "cfg_bridge_ifindex"
+	bpfVarCfgCanDecapIpv6          = "cfg_can_decap_ipv6"
+	bpfVarCfgClientIfindexes       = "cfg_client_ifindexes"
+	bpfVarCfgGatewayMtu            = "cfg_gateway_mtu"
+	bpfVarCfgHashSeed              = "cfg_hash_seed"
+	bpfVarCfgHz                    = "cfg_hz"
+	bpfVarCfgIsIngress             = "cfg_is_ingress"
+	bpfVarCfgLayer3Ifindexes       = "cfg_layer3_ifindexes"
+	bpfVarCfgMeshAddr              = "cfg_mesh_addr"
+	bpfVarCfgMeshIfindex           = "cfg_mesh_ifindex"
+	bpfVarCfgMeshMac               = "cfg_mesh_mac"
+	bpfVarCfgMeshMtu               = "cfg_mesh_mtu"
+	bpfVarCfgMeshNetnsId           = "cfg_mesh_netns_id"
+	bpfVarCfgMeshVni               = "cfg_mesh_vni"
+	bpfVarCfgTcpTimeoutEstablished = "cfg_tcp_timeout_established"
+	bpfVarCfgTcpTimeoutSynRecv     = "cfg_tcp_timeout_syn_recv"
+	bpfVarCfgTcpTimeoutTimeWait    = "cfg_tcp_timeout_time_wait"
+	bpfVarCfgTransitIfindex        = "cfg_transit_ifindex"
+	bpfVarCfgUdpTimeout            = "cfg_udp_timeout"
+	bpfVarCfgUdpTimeoutStream      = "cfg_udp_timeout_stream"
+	bpfVarCfgUnderlay6             = "cfg_underlay6"
+	bpfVarCfgVni                   = "cfg_vni"
+	bpfVarCfgVtep4                 = "cfg_vtep4"
+	bpfVarCfgVtep6                 = "cfg_vtep6"
+	bpfVarCfgVxlanPort             = "cfg_vxlan_port"
+)
+
 // loadBpf returns the embedded CollectionSpec for bpf.
 func loadBpf() (*ebpf.CollectionSpec, error) {
 	reader := bytes.NewReader(_BpfBytes)
@@ -236,7 +301,7 @@ func loadBpf() (*ebpf.CollectionSpec, error) {
 //	*bpfMaps
 //
 // See ebpf.CollectionSpec.LoadAndAssign documentation for details.
-func loadBpfObjects(obj interface{}, opts *ebpf.CollectionOptions) error {
+func loadBpfObjects(obj any, opts *ebpf.CollectionOptions) error {
 	spec, err := loadBpf()
 	if err != nil {
 		return err
