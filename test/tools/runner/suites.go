@@ -94,7 +94,7 @@ func extraLintSteps() []Step {
 	objects := goTest{Run: generatedTest, Packages: []string{"./test/lint"}}.step("eBPF objects")
 	// The module has only a main function around the docker CLI, which takes minutes to analyze.
 	format := Step{Name: "gofmt", Command: "! gofmt -l test/conformance/cli | grep ."}
-	workflows := Step{Name: "actionlint", Command: "go tool -C packaging/tools actionlint -shellcheck= -pyflakes="}
+	workflows := Step{Name: "actionlint", Command: "go tool -C test/lint/tools actionlint -shellcheck= -pyflakes="}
 	return []Step{
 		light(web.when(onPaths("cmd/netctl/ui/web")).needs("page", "")),
 		light(objects.when(onEBPF).needs("bpf", "")),
