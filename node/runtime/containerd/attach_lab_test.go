@@ -52,7 +52,7 @@ func TestTerminalAttached(t *testing.T) {
 				t.Fatal(err)
 			}
 			b.hear(a, "^C")
-			if st, err := b.r.Wait(b.ctx(), c.ID); err != nil || st.ExitCode != 2 {
+			if st, err := b.r.Wait(b.ctx(), c.ID); err != nil || st.ExitCode != 130 { // 128 + SIGINT
 				t.Errorf("after the key: %+v %v", st, err)
 			}
 		}
