@@ -10,7 +10,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -19,6 +21,7 @@ import (
 
 	dockerspec "github.com/moby/docker-image-spec/specs-go/v1"
 	"github.com/rogpeppe/go-internal/txtar"
+	"go.yaml.in/yaml/v4"
 
 	"shoal/test/framework/lab"
 	"shoal/test/framework/labtest"
@@ -70,6 +73,8 @@ type step struct {
 	line    int
 	command string
 	fails   bool
+	// anyKeyOrder is set if the output is a document whose keys may be in any order.
+	anyKeyOrder bool
 	// difference contains the lines "differs", "docker" and "netctl" of an intended difference.
 	difference map[string]string
 }
@@ -84,7 +89,9 @@ func parseSteps(t *testing.T, script string) (steps []step) {
 			steps[len(steps)-1].difference[key] = value
 		default:
 			command, fails := strings.CutPrefix(line, "! ")
-			steps = append(steps, step{line: i + 1, command: command, fails: fails, difference: map[string]string{}})
+			command, anyKeyOrder := strings.CutPrefix(command, "~ ")
+			steps = append(steps, step{line: i + 1, command: command, fails: fails, anyKeyOrder: anyKeyOrder,
+				difference: map[string]string{}})
 		}
 	}
 	for _, s := range steps {
@@ -103,7 +110,7 @@ func (s step) check(docker, netctl outcome) error {
 	switch listed := len(s.difference) > 0; {
 	case listed && (docker.result != s.difference["docker"] || netctl.result != s.difference["netctl"]):
 		return errors.New("the intended difference has changed")
-	case !listed && docker.result != netctl.result:
+	case !listed && docker.result != netctl.result && !(s.anyKeyOrder && sameDocument(docker, netctl)):
 		return errors.New("the results differ")
 	case !listed && docker.failed != s.fails:
 		return errors.New("both commands have an unexpected exit status")
@@ -112,6 +119,20 @@ func (s step) check(docker, netctl outcome) error {
 		return errors.New("netctl's first line does not name the cluster")
 	}
 	return nil
+}
+
+// sameDocument reports whether both sides have printed the same YAML or JSON value, and with the same lines.
+func sameDocument(a, b outcome) bool {
+	var values [2]any
+	var lines [2][]string
+	for i, o := range []outcome{a, b} {
+		if o.failed || yaml.Unmarshal([]byte(o.stdout), &values[i]) != nil {
+			return false
+		}
+		// In JSON, the last key of an object has no comma.
+		lines[i] = slices.Sorted(strings.Lines(strings.ReplaceAll(o.stdout, ",\n", "\n")))
+	}
+	return reflect.DeepEqual(values[0], values[1]) && slices.Equal(lines[0], lines[1])
 }
 
 // side is one implementation of Compose, with its own daemons and its own copy of the files.
@@ -141,7 +162,8 @@ func newSide(t *testing.T, script *txtar.Archive, plugins, compose string, cfg l
 // outcome is what a line has done on one side.
 type outcome struct {
 	// result is the exit status and the quoted standard output.
-	result, stderr   string
+	result           string
+	stdout, stderr   string
 	failed, timedOut bool
 	took             time.Duration
 }
@@ -162,8 +184,9 @@ func (s side) run(ctx context.Context, command string) outcome {
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	began := time.Now()
 	err := cmd.Run()
+	printed := strings.ReplaceAll(stdout.String(), s.dir, "$PWD")
 	return outcome{
-		result: fmt.Sprintf("%d %q", cmd.ProcessState.ExitCode(), strings.ReplaceAll(stdout.String(), s.dir, "$PWD")),
+		result: fmt.Sprintf("%d %q", cmd.ProcessState.ExitCode(), printed), stdout: printed,
 		stderr: stderr.String(), failed: err != nil, timedOut: ctx.Err() != nil,
 		took: time.Since(began).Round(10 * time.Millisecond),
 	}
