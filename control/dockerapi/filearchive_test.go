@@ -46,7 +46,8 @@ func TestArchiveVersionDependsOnlyOnFiles(t *testing.T) {
 				if isArchive {
 					labels = append(labels, "shoal.project=true")
 				}
-				first := c.addFile(api.KindSecret, content("db", archiveAtLevel(t, gzip.NoCompression, file), labels...))
+				uncompressed := archiveAtLevel(t, gzip.NoCompression, file)
+				first := c.addFile(api.KindSecret, content("db", uncompressed, labels...))
 				c.create(spec("db", c.withFiles([]string{"db"}, nil)))
 				isFirst := func(e filearchive.Entry) bool {
 					t.Helper()
