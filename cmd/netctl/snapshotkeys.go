@@ -52,6 +52,7 @@ func readUnlockKey(stdin io.Reader, path string) (string, error) {
 
 func parseRecipients(values []string) (all []age.Recipient, _ error) {
 	for _, value := range values {
+		//nolint:staticcheck // The replacement rejects the X25519 keys that users already have.
 		recipients, err := age.ParseRecipients(strings.NewReader(strings.ToLower(input.Key(value))))
 		if err != nil {
 			return nil, fmt.Errorf("--recipient requires a public key from age-keygen, age1...: %w", err)

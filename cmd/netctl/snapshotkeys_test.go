@@ -9,7 +9,7 @@ import (
 )
 
 func TestSnapshotKeysAsPasted(t *testing.T) {
-	identity, err := age.GenerateX25519Identity()
+	identity, err := age.GenerateX25519Identity() //nolint:staticcheck // Users have such keys.
 	if err != nil {
 		t.Fatal(err)
 	}

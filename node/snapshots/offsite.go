@@ -18,7 +18,7 @@ const offsiteHeader = "shoal-backup-key "
 
 // NewOffsiteKey returns the key for EncryptOffsite. It contains a public key and the encrypted identity.
 func NewOffsiteKey(password string) ([]byte, error) {
-	identity, err := age.GenerateX25519Identity()
+	identity, err := age.GenerateX25519Identity() //nolint:staticcheck // The key type is part of the stored format.
 	if err != nil {
 		return nil, err
 	}
@@ -33,7 +33,7 @@ func NewOffsiteKey(password string) ([]byte, error) {
 // EncryptOffsite encrypts a snapshot, so that only the password of the key opens it.
 func EncryptOffsite(content, key []byte) ([]byte, error) {
 	public, wrapped, _ := strings.Cut(string(key), " ")
-	recipient, err := age.ParseX25519Recipient(public)
+	recipient, err := age.ParseX25519Recipient(public) //nolint:staticcheck // Clusters store such keys.
 	if err != nil {
 		return nil, errors.New("the key for the cluster's snapshot is invalid: run `netctl backup schedule` again")
 	}
