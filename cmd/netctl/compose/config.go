@@ -79,11 +79,12 @@ func (o *configOptions) run(ctx context.Context, p *project, services []string) 
 		}
 		return printLines(out, images)
 	}
-	encode := model.MarshalYAML
+	var text []byte
 	if o.format == "json" {
-		encode = model.MarshalJSON
+		text, err = model.MarshalJSON()
+	} else {
+		text, err = stackfile.EncodeYAML(model)
 	}
-	text, err := encode()
 	if err != nil {
 		return err
 	}

@@ -138,6 +138,6 @@ func rewriteFreeText(text string, replace func(key, line string) string) (string
 		}
 	}
 	visit(&root, "", false)
-	out, err := encodeNode(&root)
+	out, err := EncodeYAML(&root)
 	return string(out), err
 }

@@ -1,8 +1,6 @@
 package stackfile
 
 import (
-	"bytes"
-	"cmp"
 	"fmt"
 	"os"
 	"reflect"
@@ -29,15 +27,11 @@ type style struct {
 }
 
 // encode returns a file as YAML.
-func (s style) encode(file mapping) ([]byte, error) { return encodeNode(s.node(file)) }
+func (s style) encode(file mapping) ([]byte, error) { return EncodeYAML(s.node(file)) }
 
-func encodeNode(n *yaml.Node) ([]byte, error) {
-	var out bytes.Buffer
-	encoder := yaml.NewEncoder(&out)
-	encoder.SetIndent(2)
-	err := encoder.Encode(n)
-	err = cmp.Or(err, encoder.Close())
-	return out.Bytes(), err
+// EncodeYAML returns a value as YAML. It never folds a long line, because scripts process the result with grep and sed.
+func EncodeYAML(value any) ([]byte, error) {
+	return yaml.Dump(value, yaml.WithV3Defaults(), yaml.WithIndent(2), yaml.WithLineWidth(-1))
 }
 
 // isEmpty reports whether a value says nothing. A pointer says something even if it points to zero.

@@ -108,9 +108,9 @@ func syntaxError(err error) string {
 		return err.Error()
 	}
 	if e.ContextMsg == "" {
-		return fmt.Sprintf("yaml: line %d: %s", e.Mark.Line, e.Message)
+		return fmt.Sprintf("yaml: %s: %s", e.Mark, e.Message)
 	}
-	return fmt.Sprintf("yaml: %s at line %d: line %d: %s", e.ContextMsg, e.ContextMark.Line, e.Mark.Line, e.Message)
+	return fmt.Sprintf("yaml: %s at %s: %s: %s", e.ContextMsg, e.ContextMark, e.Mark, e.Message)
 }
 
 // statedLines match the line number in a syntax error, best first. The parser names the start of the construct that it
