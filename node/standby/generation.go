@@ -167,10 +167,12 @@ func (k *Keeper) countMissing(c *replica) {
 	c.missing = missing
 }
 
-// needed reports whether a reader or a failover still requires the files. The caller holds Keeper.mu.
+// needed reports whether a reader or a failover still requires the files. A finished failover never activates them,
+// even if the restore of a disk image has brought them back. The caller holds Keeper.mu.
 func (c *replica) needed(assigned agent.Assigned) bool {
 	for _, move := range assigned.VolumeMoves {
-		if move.Standby == c.id && move.Failover && move.Phase != api.MoveAborted && c.missing < len(c.Volumes) {
+		pending := move.Failover && move.Phase != api.MoveAborted && !move.Finished
+		if pending && move.Standby == c.id && c.missing < len(c.Volumes) {
 			return true
 		}
 	}
