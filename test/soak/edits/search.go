@@ -214,6 +214,8 @@ func (s *Search) runBatch(t *testing.T, batch [][]soak.Step) {
 func (s *Search) report(t *testing.T, f *fault, withCluster func(func(*Cluster) error) error) {
 	t.Fail()
 	if *shrink {
+		// The search can outlast the test's timeout.
+		t.Logf("%s\nSearching for fewer steps than: -edits.steps %s\n%s", f.kind, soak.FormatSteps(f.steps), f.detail)
 		soak.Shrink(f.steps, func(steps []soak.Step) (same bool) {
 			return withCluster(func(c *Cluster) error {
 				if again := s.try(t.Context(), c, steps); again != nil && again.kind == f.kind {

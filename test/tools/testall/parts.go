@@ -29,11 +29,11 @@ var parts = []part{
 	{"soak", "make soak SOAK='-time 15m -from-release'"},
 	// Generated changes to projects. Run it after changes to control/orchestrate/loss or cmd/netctl/stackfile.
 	{"edits", packages + "run; make build; " + labTest +
-		"-tags lab -timeout 60m ./test/soak/edits -run '^TestLabEditsLoseNoData$' -edits.time 15m"},
+		"-tags lab -v -timeout 60m ./test/soak/edits -run '^TestLabEditsLoseNoData$' -edits.time 15m"},
 	// Old, cloned and full disks. Run it after changes to node/standby, control/orchestrate/localvolumes or the
 	// admission of nodes.
 	{"disks", packages + "run; make build; " + labTest +
-		"-tags lab -timeout 60m ./test/soak/edits -run '^TestLabDisksKeepTheNewestData$' -edits.time 15m"},
+		"-tags lab -v -timeout 60m ./test/soak/edits -run '^TestLabDisksKeepTheNewestData$' -edits.time 15m"},
 	// DNS-01 with Debian's bind9, and a leader kill at each step. Run it after changes to control/certs.
 	{"bind", packages + "run bind; make build; " + labTest +
 		"-tags lab,bind -run '^TestBIND$' ./test/integration/https"},
