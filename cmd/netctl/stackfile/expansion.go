@@ -87,11 +87,16 @@ func (s *prescan) countPorts(at place, service string, ports any) error {
 	return nil
 }
 
-// countAllPorts counts the ports of a file that extends names. compose-go expands those of its unused services too.
+// countAllPorts counts the ports of a file that extends names, except those of one service. compose-go also expands the
+// ports of the file's unused services and jobs.
 func (s *prescan) countAllPorts(at place, documents []mapping, except string) error {
 	for _, document := range documents {
-		for _, name := range sorted(document.at("services")) {
-			if m, _ := document.at("services")[name].(map[string]any); name != except {
+		for _, section := range []string{"services", "jobs"} {
+			for _, name := range sorted(document.at(section)) {
+				if section == "services" && name == except {
+					continue
+				}
+				m, _ := document.at(section)[name].(map[string]any)
 				if err := s.countPorts(at, name, m["ports"]); err != nil {
 					return err
 				}

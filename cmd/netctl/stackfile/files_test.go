@@ -43,6 +43,8 @@ func TestLimits(t *testing.T) {
 		{web("ports: ['1-65535:1-65535']"), "", "it publishes 65535 ports, and the limit is 1000"},
 		{web("ports: ['${P:-1-65535}/udp']"), "", "it publishes 65535 ports"},
 		{web("extends: {file: sub/other, service: b}"), web("ports: ['1-65535']"), "it publishes 65535 ports"},
+		{web("extends: {file: sub/other, service: web}"), web("") + "jobs: {web: {ports: ['1-65535']}}",
+			"it publishes 65535 ports"},
 		{"services:\n" + repeated(11, "  s%d: {image: a%d, ports: ['1-1000']}\n"), "", "more than 10000 ports"},
 		{web("user: '" + strings.Repeat("${A:-", 5000) + strings.Repeat("}", 5000) + "'"), "", "in one line"},
 		{web("user: '" + strings.Repeat("${A:-a}", 5000) + "'"), "", "in one line"},
