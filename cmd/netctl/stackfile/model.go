@@ -3,7 +3,6 @@ package stackfile
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 
@@ -33,7 +32,7 @@ func (f files) model(ctx context.Context, option func(*loader.Options)) (_ mappi
 		model, err = f.normalize(model)
 	}
 	if err != nil {
-		err = fmt.Errorf("%w%s", explainUnknownKey(err), f.prescan.hint)
+		err = fmt.Errorf("%w%s", explainUnknownKey(err, f.prescan.services), f.prescan.hint)
 	}
 	return model, cmp.Or(inserted.check("the Compose files"), err)
 }
@@ -70,12 +69,21 @@ func checkNoExtraContainers(file mapping) error {
 }
 
 // explainUnknownKey reports an unknown key of a service like any other unknown key. The schema's own error for it is
-// "services.web.imgae false schema".
-func explainUnknownKey(err error) error {
+// "services.web.imgae false schema". Both the service's name and the key can contain dots.
+func explainUnknownKey(err error, services []string) error {
 	path, unknown := strings.CutSuffix(err.Error(), " false schema")
 	if !unknown {
 		return err
 	}
-	parent, key, _ := strings.CutLast(path, ".")
-	return errors.New(parent + " additional properties '" + key + "' not allowed")
+	var service, key string
+	file, path, _ := strings.Cut(path, ": services.")
+	for _, name := range services {
+		if rest, found := strings.CutPrefix(path, name+"."); found && len(name) > len(service) {
+			service, key = name, rest
+		}
+	}
+	if service == "" {
+		return err
+	}
+	return fmt.Errorf("%s: services.%s additional properties '%s' not allowed", file, service, key)
 }

@@ -27,6 +27,27 @@ func TestSchemaErrorNamesTheWrongKey(t *testing.T) {
 	}
 }
 
+// A label that is indented too little becomes a key with dots, and the names of services can contain dots too.
+func TestUnknownKeyWithDots(t *testing.T) {
+	names := []string{"web", "web.shoal", "my.web", "a.b.c"}
+	for _, service := range names {
+		for _, key := range []string{"imgae", "traefik.enable", "com.example.team", "web.port"} {
+			text := "services:\n"
+			for _, name := range names {
+				text += "  " + name + ":\n    image: a\n"
+				if name == service {
+					text += "    " + key + ": a\n"
+				}
+			}
+			want := "services." + service + " additional properties '" + key + "' not allowed"
+			if _, err := LoadPasted(t.Context(), "shop", text, nil, false); err == nil ||
+				!strings.Contains(err.Error(), want) {
+				t.Errorf("got %v, want %s", err, want)
+			}
+		}
+	}
+}
+
 func TestFileWithManyValuesLoads(t *testing.T) {
 	list := "[" + strings.Repeat("a,", entriesMax) + "]"
 	text := "services: {web: {image: a}}\n" + repeated(30, "x-%d-%d: "+list+"\n") // 150,000 values

@@ -37,6 +37,8 @@ type prescan struct {
 	inserted                     meter
 	// name and version are those in the files that the user names.
 	name, version string
+	// services contains the names of the services in those files and in the included files.
+	services []string
 	// notes and unsafe are as in Stack.
 	notes, unsafe []string
 	// oldDrops names the keys that docker stack deploy would drop, and oldLoses the restrictions among them.
@@ -249,6 +251,7 @@ func (s *prescan) follow(at place, documents []mapping) error {
 			return err
 		}
 		for _, name := range sorted(m.at("services")) {
+			s.services = append(s.services, name)
 			if err := s.service(at, []mapping{m}, name); err != nil {
 				return err
 			}
