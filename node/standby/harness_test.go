@@ -46,6 +46,7 @@ type pair struct {
 	fetch              atomic.Pointer[func() error]
 	outdated           atomic.Pointer[map[string]uint64]
 	duringPause        atomic.Pointer[func() error]
+	afterPause         atomic.Pointer[func()]
 	paused             atomic.Pointer[[]string]
 }
 
@@ -134,6 +135,9 @@ func (p *pair) While(ctx context.Context, ids []string, _ time.Duration, work fu
 		if err := (*hook)(); err != nil {
 			return 0, err
 		}
+	}
+	if hook := p.afterPause.Load(); hook != nil {
+		defer (*hook)()
 	}
 	return time.Millisecond, work(ctx)
 }

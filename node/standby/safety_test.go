@@ -110,6 +110,26 @@ func TestOlderSourceKeepsTheCopy(t *testing.T) {
 	}
 }
 
+// A disk image from between the pause and the new number looks older than the copy, so nothing may walk the volumes in
+// that time. The test detects a walk by letting it fail.
+func TestRoundIsNumberedDirectlyAfterThePause(t *testing.T) {
+	for _, hidden := range []string{"data", "logs"} {
+		p := newPair(t, "target")
+		first, dir := p.round(""), p.path(hidden, "")
+		p.afterPause.Store(new(func() {
+			if err := os.Rename(dir, dir+".hidden"); err != nil {
+				t.Error(err)
+			}
+		}))
+		p.round(api.StandbyFailed)
+		for _, name := range p.standby.Volumes {
+			if round := p.source.cfg.Volumes.StandbyRound(name); round <= first.Round {
+				t.Errorf("volume %s still had the number %d when volume %s was walked", name, round, hidden)
+			}
+		}
+	}
+}
+
 func TestOutdatedVolumeKeepsItsNumber(t *testing.T) {
 	p := newPair(t, "target")
 	round := p.round("").Round

@@ -261,11 +261,10 @@ func (s *sender) prepare(ctx context.Context) (err error) {
 				return err
 			}
 		}
-		// The volumes may have grown since the offer.
-		if err := s.measure(ctx); err != nil {
+		if err := s.numberRound(ctx); err != nil {
 			return err
 		}
-		return s.numberRound(ctx)
+		return s.measure(ctx) // the volumes may have grown since the offer
 	}
 	if s.reply.Unchanged {
 		return nil
@@ -288,6 +287,9 @@ func (s *sender) measure(ctx context.Context) error {
 
 // numberRound records the round with the volumes after their data was read, and before the target can store that data.
 // An image of the source's disk that lacks any of the data therefore has a lower number than the copy.
+//
+// An image from between the read and this call has the lower number too, although it can contain later writes. Nothing
+// slow may therefore precede this call. It is not part of the pause, because it waits for the disk.
 func (s *sender) numberRound(ctx context.Context) error {
 	if !s.request.Abridged {
 		return nil // after a rollback, the earlier release would not keep the number
