@@ -108,6 +108,15 @@ func GenerateDisks(seed uint64) (sequence []soak.Step) {
 type image struct {
 	file    string
 	records map[int]bool
+	// copies lists the standby copies before the image was saved. ended is when the image was complete.
+	copies []api.StandbyStatus
+	ended  time.Time
+}
+
+// overlapsLastRound reports whether the last round of a copy ran while the image was saved.
+func (i image) overlapsLastRound(s api.StandbyStatus) bool {
+	hadEnded := func(then api.StandbyStatus) bool { return then.ID == s.ID && then.Time.Equal(s.Time) }
+	return isCurrent(s) && s.Time.Before(i.ended) && !slices.ContainsFunc(i.copies, hadEnded)
 }
 
 // worker returns the worker that stores the volumes, or less often the other worker.
@@ -163,9 +172,15 @@ func (d *diskRun) rounds(ctx context.Context) error {
 }
 
 func (d *diskRun) saveImage(ctx context.Context, host int) error {
-	saved := image{filepath.Join(d.Dir, d.unique(d.stack+"-image")), d.recordsOn(host)}
+	copies, err := d.copies(ctx)
+	if err != nil {
+		return err
+	}
+	saved := image{file: filepath.Join(d.Dir, d.unique(d.stack+"-image")), records: d.recordsOn(host), copies: copies}
+	err = d.Machines.SaveDisk(ctx, host, saved.file)
+	saved.ended = time.Now()
 	d.images[host] = append(d.images[host], saved)
-	return d.Machines.SaveDisk(ctx, host, saved.file)
+	return err
 }
 
 func (d *diskRun) restoreImage(ctx context.Context, host int) error {
@@ -183,6 +198,16 @@ func (d *diskRun) restoreImage(ctx context.Context, host int) error {
 	}
 	d.logf("  %s of %s has the records %v", filepath.Base(saved.file), d.Hosts[host].Name, sorted(saved.records))
 	d.forget(func(record int) bool { return !saved.records[record] && !elsewhere[record] })
+	// Such an image can count as older than the copy, although it contains the writes that followed the round's pause.
+	overlapping, _, err := d.splitRecords(ctx, 3-host, saved.overlapsLastRound)
+	if err != nil {
+		return err
+	}
+	if len(overlapping) > 0 {
+		last := slices.Max(sorted(overlapping))
+		d.forget(func(record int) bool { return record > last && !elsewhere[record] })
+		d.search.count("restored images from the time of a round")
+	}
 	d.search.count("restored images")
 	if err := d.Machines.RestoreDisk(ctx, host, saved.file); err != nil {
 		return err

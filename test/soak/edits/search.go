@@ -41,7 +41,8 @@
 //     container keeps running, even over a slow link.
 //   - After netctl volume sync, a copy contains the newest record, unless it would leave less than 10% of its disk
 //     free, or the volume's disk has less than 5% free.
-//   - When a task waits, netctl status offers a failover, after which the application reads the newest record.
+//   - When a task waits, netctl status offers a failover, after which the application reads the newest record. If a
+//     restored image was saved during the copy's last round, the newest record of that copy is sufficient.
 //   - When an application fills 85% of a disk, its writes succeed eventually, unless a copy on that disk contains the
 //     last instance of a record.
 //
