@@ -161,6 +161,52 @@ func TestSwitchToTheOlderCopyInOneStep(t *testing.T) {
 	}
 }
 
+// A switch includes all of a task's volumes that the target has, whichever of them the previous node has lost. The task
+// then runs, or its message names a volume that is still missing or on the previous node.
+func TestSwitchAfterTheNodeLostVolumes(t *testing.T) {
+	all := []string{"a", "b", "c"}
+	subset := func(bits int) (volumes []string) {
+		for i, volume := range all {
+			if bits>>i&1 == 1 {
+				volumes = append(volumes, volume)
+			}
+		}
+		return volumes
+	}
+	for bits := range 8 * 7 {
+		lost, copied := subset(bits%8), subset(bits/8+1)
+		t.Run(fmt.Sprint("lost", lost, "copied", copied), func(t *testing.T) {
+			m := newDiskModel(t, 2)
+			id := m.deploy(volumeSpec("db", 1, "stay", all...))
+			m.scale(id, 0)
+			m.rest()
+			for _, volume := range copied {
+				m.disks["n2"][volume] = 1
+			}
+			for _, volume := range lost {
+				delete(m.disks["n1"], volume)
+			}
+			m.rest()
+			ops, status, err := localvolumes.Rebind(m.view(), copied[0], "", m.view().Node("n2"))
+			m.must(ops, err)
+			if !slices.Equal(status.Volumes, copied) {
+				t.Fatalf("switched %v", status.Volumes)
+			}
+			m.scale(id, 1)
+			if len(copied) == len(all) {
+				m.mustBeAt(id, "1:n2")
+				return
+			}
+			left := subset(^(bits/8 + 1))
+			if slices.Contains(lost, left[0]) {
+				m.mustWait(id, "volume "+left[0]+" is missing from node n1")
+			} else {
+				m.mustWait(id, "volume "+left[0]+" is on node n1")
+			}
+		})
+	}
+}
+
 func TestReleaseAcceptsTheNewCopy(t *testing.T) {
 	m := newDiskModel(t, 3)
 	id := m.deploy(volumeSpec("db", 1, "", "data"))

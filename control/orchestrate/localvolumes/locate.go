@@ -103,10 +103,14 @@ func avoidReleased(v View, at *scheduler.Location, volume string) {
 
 func separated(v View, volume, nodeID, other, otherNodeID string) string {
 	// A lost volume cannot be moved. A failover leaves an excluded volume on the lost node.
-	if orchestrate.Down(v.Node(nodeID)) {
+	isLost := func(volume, nodeID string) bool {
+		b := bindingOn(v, volume, nodeID)
+		return orchestrate.Down(v.Node(nodeID)) || b != nil && isMissing(v, b)
+	}
+	if isLost(volume, nodeID) {
 		return unavailable(v, volume, nodeID)
 	}
-	if orchestrate.Down(v.Node(otherNodeID)) {
+	if isLost(other, otherNodeID) {
 		return unavailable(v, other, otherNodeID)
 	}
 	if api.IsHostPath(other) { // a volume is easier to move

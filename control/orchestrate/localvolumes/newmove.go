@@ -47,7 +47,7 @@ func NewMove(v View, sched Scheduler, id, volume, fromID string, to *api.Node) (
 		return nil, nil, api.Errorf(api.Conflict, "%s", cmp.Or(unavailable(v, volume, fromID),
 			fmt.Sprintf("node %s has not created volume %s yet: try again", hostname(v, volume, fromID), volume)))
 	}
-	volumes, users := group(usersOn(v, from), from, volume)
+	volumes, users := group(usersOn(v, from), from.HasLocalVolume, volume)
 	m := &api.VolumeMove{ID: id, Volumes: volumes, From: fromID, Phase: api.MoveCopying}
 	if err := cmp.Or(checkNotOlder(v, fromID, volumes...), checkTasks(v, m), checkMembers(v, m)); err != nil {
 		return nil, nil, err
@@ -109,8 +109,8 @@ func usersOn(v View, n *api.Node) (users []user) {
 	return users
 }
 
-// group returns the volumes on the node that must move with the first volume, and their users.
-func group(all []user, n *api.Node, first string) (volumes []string, users []user) {
+// group returns the volumes that must move with the first volume, and their users. It omits those that onNode rejects.
+func group(all []user, onNode func(volume string) bool, first string) (volumes []string, users []user) {
 	volumes = []string{first}
 	for i := 0; i < len(volumes); i++ {
 		all = slices.DeleteFunc(all, func(u user) bool {
@@ -119,7 +119,7 @@ func group(all []user, n *api.Node, first string) (volumes []string, users []use
 			}
 			users = append(users, u)
 			for _, other := range u.volumes {
-				if !api.IsHostPath(first) && !api.IsHostPath(other) && n.HasLocalVolume(other) &&
+				if !api.IsHostPath(first) && !api.IsHostPath(other) && onNode(other) &&
 					!slices.Contains(volumes, other) {
 					volumes = append(volumes, other)
 				}

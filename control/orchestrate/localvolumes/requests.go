@@ -145,7 +145,8 @@ func Rebind(v View, volume, from string, to *api.Node) (ops []api.Op, status api
 	}
 	var users []user
 	if n := v.Node(previous); n != nil {
-		status.Volumes, users = group(usersOn(v, n), n, volume)
+		hasOrLost := func(name string) bool { return n.HasLocalVolume(name) || isActive(v, name, previous) }
+		status.Volumes, users = group(usersOn(v, n), hasOrLost, volume)
 		status.Volumes = slices.DeleteFunc(status.Volumes, func(name string) bool {
 			return !to.HasLocalVolume(name) || name != volume && isClaimed(v, name, to.ID)
 		})

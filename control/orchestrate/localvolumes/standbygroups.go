@@ -117,7 +117,7 @@ func standbyGroups(v View, n *api.Node, jobs map[string][]*api.Service) (groups 
 			continue
 		}
 		g := standbyGroup{from: n}
-		g.volumes, g.users = group(slices.Clone(users), bound, name)
+		g.volumes, g.users = group(slices.Clone(users), bound.HasLocalVolume, name)
 		for _, volume := range g.volumes {
 			seen[volume] = true
 		}
