@@ -23,6 +23,8 @@ var diskCount = flag.Int("edits.disks", 0, "number of generated sequences with o
 const diskSteps = `
 	save-image:130,rounds:1,restore-image:130,rounds:1,follow-status:1,rounds:1
 	save-images:1,rounds:1,restore-source:1,follow-status:1,rounds:1,restore-source:1,follow-status:1,rounds:1
+	save-image:414,rounds:1,save-image:130,rounds:1,restore-source:1,follow-status:1,` +
+	`restore-source:1,restore-image:993,follow-status:1,rounds:1
 	fill-inbox:1,rounds:1,empty-inbox:1,rounds:1,empty-data:1,rounds:1
 	grow:509,rounds:1,fill-disk:274,free-disk:1,rounds:1
 	single-server:896,grow:38,fill-inbox:967,rounds:793,empty-inbox:344,fill-disk:484,free-disk:1,rounds:1

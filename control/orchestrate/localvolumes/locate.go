@@ -221,13 +221,22 @@ func replace(v View, volume, nodeID string) string {
 	advice := cmp.Or(failover, fmt.Sprintf("restore a backup with `netctl volume import %s NODE`, or %s", volume,
 		release))
 	offered := cmp.Or(reachableStandby(v, volume, nodeID), foundStandby(v, volume))
-	if others := unboundCopies(v, volume); len(others) > 0 && !slices.Contains(others, nodeID) {
-		advice = fmt.Sprintf("use the copy on %s with `netctl volume move --no-copy %s %[1]s`, or %[3]s",
-			Ref(v, volume, others[0]), args, cmp.Or(failover, release))
+	if other := unboundAdvice(v, volume, nodeID); other != "" {
+		advice = other + ", or " + cmp.Or(failover, release)
 	} else if b := bindingOn(v, volume, nodeID); b != nil && b.Live {
 		advice = fmt.Sprintf("restore its backup with `netctl backup restore %s`, or %s", volume, release)
 	}
 	return advice + newerData(v, volume, nodeID, offered)
+}
+
+// unboundAdvice says how to replace a node's lost copy with another node's volume of that name, or returns "".
+func unboundAdvice(v View, volume, nodeID string) string {
+	others := unboundCopies(v, volume)
+	if len(others) == 0 || slices.Contains(others, nodeID) {
+		return ""
+	}
+	return fmt.Sprintf("use the copy on %s with `netctl volume move --no-copy %s %[1]s`", Ref(v, volume, others[0]),
+		copyArgs(v, volume, nodeID))
 }
 
 // copyArgs returns the command-line arguments that select a node's copy.

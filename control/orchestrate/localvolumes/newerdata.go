@@ -21,7 +21,11 @@ func NewerThan(v View, s *api.VolumeStandby) string {
 	for _, b := range activeBindings(v, volume) {
 		// While the copy's source is bound, the other bindings belong to other replicas.
 		if isMissing(v, b) && (b.NodeID == s.From || !isActive(v, volume, s.From)) {
-			return newerData(v, volume, b.NodeID, s)
+			text := newerData(v, volume, b.NodeID, s)
+			if advice := unboundAdvice(v, volume, b.NodeID); advice != "" {
+				text += ". Another node has a volume with that name, which may be newer: " + advice
+			}
+			return text
 		}
 	}
 	return ""

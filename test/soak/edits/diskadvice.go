@@ -12,15 +12,17 @@ import (
 
 	"shoal/control/api"
 	"shoal/control/api/routes"
+	"shoal/test/framework/lab"
 )
 
 var (
 	failoverAdvice = regexp.MustCompile(`netctl volume failover((?: --\w+ \S+)*) ([\w-]+)`)
 	oldCopyAdvice  = regexp.MustCompile(`netctl volume export \w+(\.moved-[\d-]+) \| netctl volume import \w+ NODE`)
+	switchAdvice   = regexp.MustCompile("`netctl volume move --no-copy (\\w+) (\\w+)`")
 )
 
-// followStatus runs the first failover that status offers for a waiting task. If status also names an old copy, the
-// operator looks into that copy, and imports it instead if it has the newest record.
+// followStatus runs the first failover that status offers for a waiting task. If status also names an old copy or
+// another node's volume, the operator looks into it, and uses it instead if it has the newest record.
 func (d *diskRun) followStatus(ctx context.Context) error {
 	if d.task != nil {
 		return nil
@@ -35,6 +37,9 @@ func (d *diskRun) followStatus(ctx context.Context) error {
 		if offer := oldCopyAdvice.FindStringSubmatch(status); offer != nil && d.oldCopyHas(offer[1], newest) {
 			oldCopySuffix = offer[1]
 			return nil
+		}
+		if offer := offeredSwitch(status); offer != nil && d.volumeHas(offer[2], newest) {
+			return d.switchVolume(ctx, offer[1], offer[2])
 		}
 		return d.failOver(ctx, status)
 	}); err != nil || d.task != nil {
@@ -54,6 +59,34 @@ func (d *diskRun) followStatus(ctx context.Context) error {
 		}
 		return nil
 	})
+}
+
+// offeredSwitch returns the match of switchAdvice in status. It returns nil if any problem offers a failover without
+// that alternative, because an operator may read only that problem.
+func offeredSwitch(status string) []string {
+	for problem := range strings.Lines(status) {
+		if failoverAdvice.MatchString(problem) && !switchAdvice.MatchString(problem) {
+			return nil
+		}
+	}
+	return switchAdvice.FindStringSubmatch(status)
+}
+
+// volumeHas reports whether the database volume on a worker has a record.
+func (d *diskRun) volumeHas(hostname string, record int) bool {
+	host := slices.IndexFunc(d.Hosts, func(h lab.Host) bool { return h.Name == hostname })
+	return readRecords(d.databaseOn(host))[record]
+}
+
+// switchVolume lets the task use the volumes that exist on another node.
+func (d *diskRun) switchVolume(ctx context.Context, volume, hostname string) error {
+	query := url.Values{"name": {volume}, "node": {hostname}, "no-copy": {"true"}}
+	if err := d.post(ctx, routes.VolumeMoveCreate.Path()+"?"+query.Encode(), nil, &api.VolumeMoveStatus{}); err != nil {
+		return d.describe(ctx, "the switch that status offers is rejected", err)
+	}
+	d.logf("  netctl volume move --no-copy %s %s", volume, hostname)
+	d.search.count("switches to another node's volumes")
+	return nil
 }
 
 // failOver runs the first failover in the text of status.

@@ -212,7 +212,29 @@ func (d *diskRun) restoreImage(ctx context.Context, host int) error {
 	if err := d.Machines.RestoreDisk(ctx, host, saved.file); err != nil {
 		return err
 	}
-	return await(ctx, func() error { return d.reachesNodes(ctx) })
+	return await(ctx, func() error { return errors.Join(d.reachesNodes(ctx), d.knowsDatabase(ctx, host)) })
+}
+
+// knowsDatabase returns an error if a host has the database volume, and the manager does not list it there. After a
+// restart, the manager keeps the node's previous report for some seconds.
+func (d *diskRun) knowsDatabase(ctx context.Context, host int) error {
+	if _, err := os.Stat(d.databaseOn(host)); err != nil {
+		return nil
+	}
+	var copies []api.VolumeCopy
+	if err := d.get(ctx, routes.VolumeCopies.Path()+"?node="+d.Hosts[host].Name, &copies); err != nil {
+		return err
+	}
+	isDatabase := func(c api.VolumeCopy) bool { return c.Name == d.stack+"_one" && c.Status != "missing" }
+	if !slices.ContainsFunc(copies, isDatabase) {
+		return fmt.Errorf("the manager lists only these volumes on %s: %+v", d.Hosts[host].Name, copies)
+	}
+	return nil
+}
+
+// databaseOn returns the file that contains the records if a host has the database volume.
+func (d *diskRun) databaseOn(host int) string {
+	return filepath.Join(d.Hosts[host].State, "volumes", d.stack+"_one", "_data", recordFile)
 }
 
 // splitRecords returns the records in the selected standby copies on a host, and the records in its other databases.
