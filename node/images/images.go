@@ -159,24 +159,30 @@ func (e *Exchange) ensureImage(ctx context.Context, ref, auth string) (runtime.I
 	return runtime.Image{}, fmt.Errorf("%w; %w", err, peerErr)
 }
 
-// Pull pulls an image from its registry. If the registry does not give it soon, and the node has none of that name,
-// Pull gets it from the other nodes.
+// Pull pulls an image from its registry. If the registry does not give it soon, and the node had none of that name
+// when the pull started, Pull gets it from the other nodes.
 func (e *Exchange) Pull(ctx context.Context, ref, auth string, progress io.Writer) (runtime.Image, error) {
+	_, missing := e.Runtime.Image(ctx, ref)
 	image, err := e.Runtime.Pull(runtime.InHurry(ctx), ref, auth, progress)
 	if err == nil || ctx.Err() != nil || errdefs.IsInvalidArgument(err) {
 		return image, err
 	}
 	peerErr := runtime.NoSuchImage(ref)
-	_, missing := e.Runtime.Image(ctx, ref)
 	// Other nodes serve the platform that they use, so a request for another platform needs the registry.
 	p, requested := runtime.RequestedPlatform(ctx)
 	native := !requested || runtime.Satisfies(p, platforms.DefaultSpec())
 	if cluster := e.cfg.Cluster(); cluster != nil && errdefs.IsNotFound(missing) && native {
+		report := func(result string) error {
+			status := "Status: " + runtime.FamiliarRef(ref) + " " + result
+			return json.NewEncoder(progress).Encode(map[string]string{"status": status})
+		}
+		got, stillMissing := e.Runtime.Image(ctx, ref)
+		if stillMissing == nil {
+			return got, report("was added to this node by a concurrent request")
+		}
 		near, far := inOrder(cluster.Peers())
-		var got runtime.Image
 		if got, peerErr = e.fetchOnce(ctx, cluster, append(near, far...), ref); peerErr == nil {
-			status := "Status: " + runtime.FamiliarRef(ref) + " was fetched from other nodes of the cluster"
-			return got, json.NewEncoder(progress).Encode(map[string]string{"status": status})
+			return got, report("was fetched from other nodes of the cluster")
 		}
 	}
 	switch {
