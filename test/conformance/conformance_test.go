@@ -24,7 +24,8 @@ import (
 )
 
 // TestScripts runs the scripts of testdata/together with each docker CLI. Each script uses its own names and ports, so
-// the scripts run concurrently.
+// the scripts run concurrently. That includes the name of an image that docker run fetches from h1, because its pull
+// fails if the image arrives between two of the CLI's requests.
 func TestScripts(t *testing.T) {
 	t.Parallel()
 	clis := clients(t)
