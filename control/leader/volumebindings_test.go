@@ -192,6 +192,16 @@ func TestSwitchAfterTheNodeLostVolumes(t *testing.T) {
 			if !slices.Equal(status.Volumes, copied) {
 				t.Fatalf("switched %v", status.Volumes)
 			}
+			// Earlier releases required one command for each lost volume.
+			for _, volume := range copied[1:] {
+				for from, isValid := range map[string]bool{"": true, "n1": slices.Contains(lost, volume), "n9": false} {
+					ops, _, err := localvolumes.Rebind(m.view(), volume, from, m.view().Node("n2"))
+					if (err == nil) != isValid {
+						t.Fatalf("switch %s again, from %q: %v", volume, from, err)
+					}
+					m.must(ops, nil)
+				}
+			}
 			m.scale(id, 1)
 			if len(copied) == len(all) {
 				m.mustBeAt(id, "1:n2")

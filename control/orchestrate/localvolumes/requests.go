@@ -169,7 +169,13 @@ func Rebind(v View, volume, from string, to *api.Node) (ops []api.Op, status api
 // copyToLeave returns the node whose copy Rebind replaces, or "" if there is none.
 func copyToLeave(v View, volume, from, to string) (nodeID string, err error) {
 	if from != "" {
-		return FindCopy(v, volume, from)
+		nodeID, err = FindCopy(v, volume, from)
+		// A script may switch each lost volume of a task, although its first command has switched all of them.
+		isFrom := func(n *api.Node) bool { return n.ID == from || n.Description.Hostname == from }
+		if api.KindOf(err) == api.NotFound && isClaimed(v, volume, to) && slices.ContainsFunc(v.Nodes(), isFrom) {
+			return "", nil
+		}
+		return nodeID, err
 	}
 	var nodes []string
 	if !isClaimed(v, volume, to) {
