@@ -79,6 +79,7 @@ func removeDisk(dir string) error {
 type fakeMachines struct{ *Cluster }
 
 func (m fakeMachines) SaveDisk(ctx context.Context, host int, image string) error {
+	m.watch.expectReuse(m.hosts[host])
 	// One process freezes and thaws the disk. The daemons in this process block while they write to it.
 	const script = `fsfreeze --freeze "$0" || exit; cp --sparse=always "$0.img" "$1"; s=$?; fsfreeze -u "$0" && exit $s`
 	return runCommand(context.WithoutCancel(ctx), "sh", "-c", script, m.hosts[host].stateDir(), image)

@@ -87,6 +87,7 @@ func emptyDiskReturns(ctx context.Context, s *Script) (func(context.Context) err
 
 // copyDisk copies the state of a host, whose daemon it restarts.
 func (h *Host) copyDisk(to string) error {
+	h.c.watch.expectReuse(h)
 	return errors.Join(h.Stop(), os.RemoveAll(to), os.CopyFS(to, os.DirFS(h.stateDir())), h.Start())
 }
 

@@ -26,6 +26,13 @@ type watch struct {
 	meet    map[[2]string]time.Time
 	// forked is set after a recovery, when managers of different Raft groups may differ at the same index.
 	forked bool
+	// reused has the epochs in which a node can start twice, because its disk was copied.
+	reused map[nodeEpoch]bool
+}
+
+type nodeEpoch struct {
+	nodeID string
+	epoch  uint64
 }
 
 type seenDigest struct {
@@ -43,7 +50,7 @@ type readyTask struct {
 
 func newWatch(c *Cluster) *watch {
 	return &watch{c: c, digests: map[uint64]seenDigest{}, ready: map[string]readyTask{},
-		meet: map[[2]string]time.Time{}}
+		meet: map[[2]string]time.Time{}, reused: map[nodeEpoch]bool{}}
 }
 
 // fork ends the comparison of the managers' states.
@@ -51,6 +58,23 @@ func (w *watch) fork() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.forked = true
+}
+
+// expectReuse records that a running host's disk is being copied. Both disks will start with the node's next epoch.
+func (w *watch) expectReuse(h *Host) {
+	if p := h.parts(); p.Discovery != nil {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.reused[nodeEpoch{p.NodeID, p.Discovery.Table().At().Epoch + 1}] = true
+	}
+}
+
+// areUnordered reports whether two writes of a node may be from different starts with the same epoch. Each start
+// numbers its writes from 1, until the node notices the conflict and raises its epoch.
+func (w *watch) areUnordered(nodeID string, a, b endpoint.Position) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return a.Epoch == b.Epoch && w.reused[nodeEpoch{nodeID, a.Epoch}]
 }
 
 // digestEvery is how many commits lie between two comparisons of whole states.
@@ -128,7 +152,8 @@ func (w *watch) followTable(ctx context.Context, h *Host, p daemon.Parts) {
 		now := map[key]bool{}
 		for _, r := range t.View().All() {
 			k, before := key{r.Owner, r.Key}, newest[key{r.Owner, r.Key}]
-			if r.At().Before(before) || !shown[k] && before != (endpoint.Position{}) && !before.Before(r.At()) {
+			isOld := r.At().Before(before) || !shown[k] && before != (endpoint.Position{}) && !before.Before(r.At())
+			if isOld && !w.areUnordered(r.Owner, r.At(), before) {
 				w.c.fail("%s shows write %v of %s about %s again after %v", h.name, r.At(), w.c.nameOf(r.Owner), r.Key,
 					before)
 			}
