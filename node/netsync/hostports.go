@@ -106,10 +106,10 @@ func (s *Syncer) yieldPorts(host *hostfirewall.Firewall) {
 		host.PortMappings = s.ports.mapped
 		return
 	}
-	s.ports.wanted = host.PortMappings
 	if host.Ahead || !plan.AllMapped(host.PortMappings, s.ports.mapped) {
 		s.readListeners()
 	}
+	s.ports.wanted = host.PortMappings // kept needs it, and readListeners may have cleared it
 	before := s.ports.yielded
 	host.PortMappings, s.ports.yielded = plan.YieldPorts(host.PortMappings, s.ports.kept(), s.ports.listeners,
 		host.FloatingAddrs)

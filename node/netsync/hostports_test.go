@@ -2,6 +2,7 @@ package netsync
 
 import (
 	"errors"
+	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -94,6 +95,51 @@ func TestHandover(t *testing.T) {
 		host := b.kernel.translations[""]
 		if got := len(host.PortMappings) > 0; got != step.mapped || got && host.Ahead != (step.label != "") {
 			t.Errorf("step %d, label %q: mapped %t, ahead %t", i, step.label, got, host.Ahead)
+		}
+	}
+}
+
+// A service keeps a port that its label takes, whenever dockerd or any other process starts to listen.
+func TestHandoverWhileListenersChange(t *testing.T) {
+	for _, label := range []string{labels.TakeHostPorts, labels.TakeAllPorts} {
+		for firstRead := range 6 {
+			for _, othersChange := range []bool{false, true} {
+				t.Run(fmt.Sprint(label, " ", firstRead, " ", othersChange), func(t *testing.T) {
+					b := newBed(t)
+					task := aTask("t1", "10.0.1.3/24")
+					task.Ports = []swarm.PortConfig{{Protocol: "tcp", TargetPort: 80, PublishedPort: 8080,
+						PublishMode: swarm.PortConfigPublishModeHost}}
+					web := *b.services[0]
+					web.Spec.Labels, web.Endpoint.Ports = map[string]string{labels.Handover: label}, task.Ports
+					b.services = []*api.Service{&web}
+					if err := b.attach(t, task); err != nil {
+						t.Fatal(err)
+					}
+					b.SetLive("t1", true)
+					proxy := plan.Listener{Protocol: lb.TCP, At: netip.MustParseAddrPort("0.0.0.0:8080"), Inode: 12}
+					other := plan.Listener{Protocol: lb.TCP, At: netip.MustParseAddrPort("0.0.0.0:9000"), Inode: 13}
+					reads := 0
+					b.kernel.beforeListeners = func() {
+						if othersChange {
+							other.Inode++
+						}
+						b.kernel.listeners = []plan.Listener{other}
+						if reads >= firstRead {
+							b.kernel.listeners = []plan.Listener{proxy, other}
+						}
+						reads++
+					}
+					for i := range 6 {
+						b.fullStep(t)
+						if len(b.kernel.translations[""].PortMappings) == 0 {
+							t.Fatalf("the port is not mapped after step %d", i)
+						}
+					}
+					if reads <= firstRead {
+						t.Errorf("the listeners were read only %d times", reads)
+					}
+				})
+			}
 		}
 	}
 }

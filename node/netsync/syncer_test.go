@@ -48,6 +48,8 @@ type kernel struct {
 	calls        []string
 	applying     func() // called before every change of the overlay
 	listeners    []plan.Listener
+	// beforeListeners, if not nil, can change listeners before each read.
+	beforeListeners func()
 }
 
 func (k *kernel) call(kind, namespace string) error {
@@ -158,6 +160,9 @@ func (n namespaces) Program(inode uint32) string { return fmt.Sprintf("nginx (pr
 
 func (n namespaces) Listeners(path string) ([]plan.Listener, error) {
 	defer n.lock()()
+	if n.beforeListeners != nil {
+		n.beforeListeners()
+	}
 	return n.listeners, n.refuse["sockets "+path]
 }
 
