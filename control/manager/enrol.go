@@ -86,8 +86,11 @@ func (m *Manager) askForVote(ctx context.Context) {
 		if m.raft.LastIndex() == 0 {
 			m.joinGroup(limited)
 		}
-		if err := join.AskToBeVoter(limited, m.client, m.cfg.Node.Managers(), m.cfg.Advertise,
-			m.raft.HighestIndex()); err != nil {
+		last := m.raft.HighestIndex()
+		if !m.raft.MayVote() {
+			last = min(last, 1) // the leader must not count on a vote that this manager would refuse
+		}
+		if err := join.AskToBeVoter(limited, m.client, m.cfg.Node.Managers(), m.cfg.Advertise, last); err != nil {
 			m.cfg.Logger.Debug("this manager is not a Raft voter yet", "error", err)
 		}
 		cancel()

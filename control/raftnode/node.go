@@ -45,6 +45,7 @@ type Node struct {
 	transport *raft.NetworkTransport
 	peers     *peers
 	followers *followers
+	votes     voteGate
 	// requests passes the requests of other managers, and those of campaign, to the library.
 	requests chan raft.RPC
 	// forwarding is full while a goroutine sends to requests.
@@ -116,6 +117,9 @@ func (n *Node) open(log hclog.Logger) error {
 	if err := n.detectLostLog(); err != nil {
 		return err
 	}
+	if err := n.votes.load(n.log); err != nil {
+		return err
+	}
 	if err := n.enterGroup(log); err != nil {
 		return err
 	}
@@ -123,7 +127,7 @@ func (n *Node) open(log hclog.Logger) error {
 	n.followers = newFollowers(n.cache, n.cfg.ElectionTimeout)
 	n.raft, err = raft.NewRaft(
 		n.cfg.raft(log), machine{fsm.New(n.cfg.Store), n.peers}, n.cache, n.log, n.log.Snapshots(),
-		transport{n.transport, n.peers, n.followers, n.stopping, n.leaderMonitor.recordDelay, n.requests})
+		transport{n.transport, n.peers, n.followers, &n.votes, n.stopping, n.leaderMonitor.recordDelay, n.requests})
 	if err != nil {
 		return fmt.Errorf("start raft: %w", err)
 	}

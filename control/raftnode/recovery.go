@@ -68,7 +68,7 @@ func (n *Node) recoverAlone(log hclog.Logger) error {
 	if err != nil {
 		return fmt.Errorf("recover from the local log: %w", err)
 	}
-	return nil
+	return n.votes.require(0) // the new group has no other entries
 }
 
 // alone returns the configuration of a group with this member only.

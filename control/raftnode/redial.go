@@ -38,6 +38,9 @@ func isClosedConnection(err error) bool {
 func (t transport) RequestVote(
 	id raft.ServerID, addr raft.ServerAddress, q *raft.RequestVoteRequest, reply *raft.RequestVoteResponse,
 ) error {
+	if !t.votes.allows(q.LastLogIndex) {
+		return errCatchingUp
+	}
 	return redial(func() error { return t.NetworkTransport.RequestVote(id, addr, q, reply) })
 }
 
@@ -45,6 +48,9 @@ func (t transport) RequestVote(
 func (t transport) RequestPreVote(
 	id raft.ServerID, addr raft.ServerAddress, q *raft.RequestPreVoteRequest, reply *raft.RequestPreVoteResponse,
 ) error {
+	if !t.votes.allows(q.LastLogIndex) {
+		return errCatchingUp
+	}
 	return redial(func() error { return t.NetworkTransport.RequestPreVote(id, addr, q, reply) })
 }
 

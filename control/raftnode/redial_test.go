@@ -49,17 +49,18 @@ func TestRequestsSurviveClosedConnections(t *testing.T) {
 		}
 	}()
 	from := transport{NetworkTransport: here, peers: newPeers(), followers: newFollowers(&logCache{}, time.Second),
-		responded: func(time.Duration) {}}
+		votes: &voteGate{}, responded: func(time.Duration) {}}
 	addr := there.LocalAddr()
 	requests := map[string]func() error{
 		"heartbeat": func() error {
 			return from.AppendEntries("b", addr, &raft.AppendEntriesRequest{Term: 1}, &raft.AppendEntriesResponse{})
 		},
 		"vote": func() error {
-			return from.RequestVote("b", addr, &raft.RequestVoteRequest{}, &raft.RequestVoteResponse{})
+			return from.RequestVote("b", addr, &raft.RequestVoteRequest{LastLogIndex: 1}, &raft.RequestVoteResponse{})
 		},
 		"pre-vote": func() error {
-			return from.RequestPreVote("b", addr, &raft.RequestPreVoteRequest{}, &raft.RequestPreVoteResponse{})
+			q := &raft.RequestPreVoteRequest{LastLogIndex: 1}
+			return from.RequestPreVote("b", addr, q, &raft.RequestPreVoteResponse{})
 		},
 		"transfer": func() error {
 			return from.TimeoutNow("b", addr, &raft.TimeoutNowRequest{}, &raft.TimeoutNowResponse{})

@@ -19,6 +19,7 @@ type transport struct {
 	*raft.NetworkTransport
 	peers     *peers
 	followers *followers
+	votes     *voteGate
 	closing   <-chan struct{}
 	// responded is called with the round-trip time of each heartbeat.
 	responded func(time.Duration)
@@ -33,6 +34,9 @@ func (n *Node) forwardRequests() {
 	for {
 		select {
 		case request := <-n.transport.Consumer():
+			if n.intercept(request) {
+				continue
+			}
 			n.forwarding <- struct{}{}
 			select {
 			case n.requests <- request:

@@ -30,7 +30,7 @@ func TestAbsentManagerGetsOneMessage(t *testing.T) {
 			peers.observe(&raft.Observation{Data: raft.PeerObservation{Peer: manager}})
 			peers.observe(&raft.Observation{Data: raft.FailedHeartbeatObservation{PeerID: "b"}})
 			closing := make(chan struct{})
-			from := transport{here, peers, newFollowers(&logCache{}, time.Second), closing, nil, nil}
+			from := transport{here, peers, newFollowers(&logCache{}, time.Second), nil, closing, nil, nil}
 			heartbeat := &raft.AppendEntriesRequest{Term: 1}
 			if from.AppendEntries("b", addr, heartbeat, &raft.AppendEntriesResponse{}) == nil {
 				t.Error("a heartbeat to nobody succeeded")
